@@ -50,6 +50,7 @@ pub fn text(explanation: &Explanation) -> String {
         ));
         let chosen = decision.candidates.iter().enumerate();
         lines.extend(chosen.map(|(i, c)| format!("{} {}", if i == 0 { " *" } else { "  " }, c)));
+        lines.extend(decision.omitted.map(|omitted| omitted.to_string()));
     }
     if !explanation.cures.is_empty() {
         let what =

@@ -18,7 +18,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use coordinator::planner::max_bindings;
+use coordinator::planner::MAX_BINDINGS;
 use engine::capacity::{Capacity, ClusterCapacity, NodeCapacity};
 use engine::plan::{PlanCache, PlanLimits, PlannerMemory, RECLAIM_AFTER_MS, plan, plan_again};
 use engine::{Command, ModelOrder, Placer, State};
@@ -213,8 +213,7 @@ const CHANGES: usize = 100;
 /// first plan without a cache.
 fn plan_after_one_change(world: &mut SyntheticFleet) -> Result<(f64, f64)> {
     let clusters: Vec<ClusterName> = world.capacity.clusters.keys().cloned().collect();
-    let nodes = world.capacity.clusters.values().map(|c| c.nodes.len()).sum();
-    let bounds = PlanLimits::of(max_bindings(nodes));
+    let bounds = PlanLimits::of(MAX_BINDINGS);
     let (mut memory, mut cache) = (PlannerMemory::new(RECLAIM_AFTER_MS), PlanCache::default());
     let mut times = vec![];
     for change in 0..=CHANGES {

@@ -14,20 +14,19 @@ use protocol::ids::{MonotonicMs, Uid, UnixMs, WorkloadKey};
 
 use crate::replica::Now;
 
-/// The minimum time between the beginnings of two plans, in ms.
-pub const SPACING_MS: u64 = 10;
 /// The time between two plans while nothing changes, in ms.
 pub const IDLE_MS: u64 = 1_000;
 /// After a plan that decided nothing, the planner rests for this many times as long as the plan took. So
 /// a long queue that can't move takes a quarter of a core, however often something changes.
 pub const REST: u64 = 3;
+/// The shortest rest, in ms.
+const MIN_REST_MS: u64 = 10;
+/// The rest also lasts at least a millisecond for this many workloads whose wait the plan explained.
+/// A plan also costs the core's thread time, which must copy whatever it changes meanwhile.
+const EXPLAINED_PER_MS: u64 = 20;
 /// The maximum number of bindings of one plan. They are one Raft batch, which the core's thread applies at
 /// once.
-pub const MAX_BINDINGS: usize = 512;
-/// The maximum of a plan's bindings times the fleet's nodes. A binding takes up to 0.06 µs per node of a
-/// busy fleet (bench/results/decide.json). This limits a plan to a quarter of a second, because it doesn't
-/// see what has changed since its beginning.
-pub const NODES_TIMES_BINDINGS: usize = 4_000_000;
+pub const MAX_BINDINGS: usize = 1024;
 
 /// The minimum time between two writes of the planner's memory to the log, in ms. It is only
 /// written if it changed.
@@ -94,16 +93,10 @@ impl PlanRequest {
     /// [`Input::Planned`](crate::replica::Input::Planned).
     pub fn run(self) -> FinishedPlan {
         let Self { number, state, capacity, memory, mut cache, at, kept_ended } = self;
-        let nodes = capacity.clusters.values().map(|cluster| cluster.nodes.len()).sum();
         let to_archive = state.to_archive(state.now.max(at), kept_ended);
-        let plan = plan_again(&state, &capacity, (&memory, &mut cache), at, PlanLimits::of(max_bindings(nodes)));
+        let plan = plan_again(&state, &capacity, (&memory, &mut cache), at, PlanLimits::of(MAX_BINDINGS));
         FinishedPlan { number, plan, to_archive, cache }
     }
-}
-
-/// Returns the maximum number of bindings of a plan for a fleet of this many nodes.
-pub fn max_bindings(nodes: usize) -> usize {
-    (NODES_TIMES_BINDINGS / nodes.max(1)).clamp(1, MAX_BINDINGS)
 }
 
 impl Planner {
@@ -159,13 +152,11 @@ impl Planner {
     }
 
     /// Returns whether the next plan should be made.
-    pub fn is_due(&self, now: MonotonicMs) -> bool {
-        let since = self.requested_at.map(|at| now.since(at));
-        let is_time = match since {
-            None => true,
-            Some(ms) => ms >= IDLE_MS || (self.changed && ms >= SPACING_MS && now >= self.rests_until),
-        };
-        !self.is_planning && is_time
+    pub fn is_due(&self, state: &State, now: MonotonicMs) -> bool {
+        let is_idle = self.requested_at.is_none_or(|at| now.since(at) >= IDLE_MS);
+        // Without a backlog, a new workload will probably fit, and need not wait for the end of the rest.
+        let is_first = || self.last.as_ref().is_some_and(|plan| plan.waiting.is_empty()) && state.waiting().len() > 0;
+        !self.is_planning && (is_idle || (self.changed && (now >= self.rests_until || is_first())))
     }
 
     /// Returns a request for the next plan.
@@ -197,7 +188,8 @@ impl Planner {
         self.memory = std::mem::take(&mut plan.memory);
         let mut commands = commands(&mut plan, to_archive);
         let took = self.requested_at.map_or(0, |at| now.since(at));
-        self.rests_until = if commands.is_empty() { now.plus((took * REST).min(IDLE_MS)) } else { now };
+        let rest = (took * REST).max(plan.waiting.len() as u64 / EXPLAINED_PER_MS);
+        self.rests_until = if commands.is_empty() { now.plus(rest.clamp(MIN_REST_MS, IDLE_MS)) } else { now };
         commands.extend(self.remember(state, now));
         self.last = Some(Arc::new(plan));
         commands
@@ -258,15 +250,18 @@ mod tests {
 
     #[test]
     fn a_plan_follows_a_change_after_a_rest_and_is_made_every_second() {
-        let mut planner = planner();
-        assert!(planner.is_due(MonotonicMs(0)));
+        let (mut planner, state) = (planner(), State::default());
+        assert!(planner.is_due(&state, MonotonicMs(0)));
         plan(&mut planner, 0, 20);
-        assert!(!planner.is_due(MonotonicMs(999)) && planner.is_due(MonotonicMs(1_000)));
+        assert!(!planner.is_due(&state, MonotonicMs(999)) && planner.is_due(&state, MonotonicMs(1_000)));
         planner.state_changed();
-        assert!(!planner.is_due(MonotonicMs(79)) && planner.is_due(MonotonicMs(80)), "it rests for three times 20 ms");
+        assert!(
+            !planner.is_due(&state, MonotonicMs(79)) && planner.is_due(&state, MonotonicMs(80)),
+            "it rests for three times 20 ms"
+        );
         plan(&mut planner, 80, 0);
         planner.capacity_changed();
-        assert!(!planner.is_due(MonotonicMs(89)) && planner.is_due(MonotonicMs(90)));
+        assert!(!planner.is_due(&state, MonotonicMs(89)) && planner.is_due(&state, MonotonicMs(90)));
     }
 
     #[test]
@@ -274,21 +269,13 @@ mod tests {
         let (mut planner, state) = (planner(), State::default());
         let outdated = planner.request(&state, &Capacity::default(), now(0));
         planner.state_changed();
-        assert!(!planner.is_due(MonotonicMs(5_000)));
+        assert!(!planner.is_due(&state, MonotonicMs(5_000)));
         planner.forget();
-        assert!(planner.is_due(MonotonicMs(5_000)));
+        assert!(planner.is_due(&state, MonotonicMs(5_000)));
         let current = planner.request(&state, &Capacity::default(), now(5_000));
         planner.take(outdated.run(), &state, MonotonicMs(5_001));
-        assert!(planner.last_plan().is_none() && !planner.is_due(MonotonicMs(9_000)));
+        assert!(planner.last_plan().is_none() && !planner.is_due(&state, MonotonicMs(9_000)));
         planner.take(current.run(), &state, MonotonicMs(5_002));
         assert!(planner.last_plan().is_some());
-    }
-
-    #[test]
-    fn a_plan_over_a_large_fleet_binds_fewer_but_always_one() {
-        assert_eq!(max_bindings(0), MAX_BINDINGS);
-        assert_eq!(max_bindings(1_000), MAX_BINDINGS);
-        assert_eq!(max_bindings(10_000), 400);
-        assert_eq!(max_bindings(10_000_000), 1);
     }
 }

@@ -251,6 +251,7 @@ fn bind(term: Term, name: &str, uid: u128) -> Command {
             engine: "0.1.0".into(),
             bypassed: vec![],
             despite: None,
+            omitted: None,
         },
     }))
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use protocol::capacity::{NodeState, Sharing, Source};
 use protocol::ids::{ClusterName, CommandNumber, NodeName, Zone};
@@ -40,29 +40,15 @@ pub struct ClusterCapacity {
     pub nodes: Nodes,
 }
 
-/// The nodes of a cluster by row. They can be used like a vector. Every change moves them to
-/// another address, so [`Nodes::version`] can tell whether they have changed.
+/// The nodes of a cluster by row. They can be used like a vector. Copies share their memory until
+/// one of them is changed.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Nodes(Arc<Vec<NodeCapacity>>);
 
-/// Identifies the nodes at one time.
-#[derive(Debug, Clone)]
-pub(crate) struct NodesVersion(Weak<Vec<NodeCapacity>>);
-
 impl Nodes {
-    /// Returns a value that can tell later whether the nodes have changed.
-    pub(crate) fn version(&self) -> NodesVersion {
-        NodesVersion(Arc::downgrade(&self.0))
-    }
-}
-
-impl NodesVersion {
-    /// Returns whether these nodes are certainly unchanged.
-    ///
-    /// As long as this value exists, `Arc::make_mut` moves the nodes to another address before it
-    /// changes them, and no other nodes can get the old address.
-    pub(crate) fn is_of(&self, nodes: &Nodes) -> bool {
-        self.0.as_ptr() == Arc::as_ptr(&nodes.0)
+    /// Returns true if these are an unchanged copy of the others. Equal nodes need not be.
+    pub(crate) fn is_copy_of(&self, others: &Nodes) -> bool {
+        Arc::ptr_eq(&self.0, &others.0)
     }
 }
 
@@ -191,23 +177,10 @@ mod tests {
     #[test]
     fn a_change_of_nodes_never_goes_unseen() {
         let mut nodes = Nodes::from(vec![node("a"), node("b")]);
-        let first = nodes.version();
-        assert!(first.is_of(&nodes) && first.is_of(&nodes.clone()));
-        assert!(
-            !first.is_of(&nodes.iter().cloned().collect()),
-            "equal nodes at another address do not count as the same"
-        );
-        let mut other = nodes.clone();
-        other[0].ghosts = 1;
-        assert!(first.is_of(&nodes) && !first.is_of(&other), "only the copy was changed");
+        let copy = nodes.clone();
+        assert!(copy.is_copy_of(&nodes));
         nodes[0].ghosts = 1;
-        assert!(!first.is_of(&nodes));
-        let second = nodes.version();
-        nodes[0].ghosts = 0;
-        assert!(!second.is_of(&nodes) && !first.is_of(&nodes), "reverting a change still counts as a change");
-        // Other nodes may get the address once it is free, but not while a version refers to it.
-        let last = nodes.version();
-        drop(nodes);
-        assert!((0..1000).all(|_| !last.is_of(&Nodes::from(vec![node("a"), node("b")]))));
+        assert!(!copy.is_copy_of(&nodes));
+        assert_eq!(copy[0].ghosts, 0);
     }
 }

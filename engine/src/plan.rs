@@ -92,8 +92,7 @@ pub fn plan_within(state: &State, capacity: &Capacity, memory: &PlannerMemory, a
     plan_again(state, capacity, (memory, &mut PlanCache::default()), at, limits)
 }
 
-/// Plans like [`plan_within`], and reuses what the last plan computed. The plan is the same with
-/// any cache.
+/// Plans like [`plan_within`], and reuses what the last plan computed.
 pub fn plan_again(
     state: &State,
     capacity: &Capacity,

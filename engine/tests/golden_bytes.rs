@@ -9,7 +9,7 @@ use crate::support::*;
 use engine::State;
 use engine::commands::{
     Binding, Command, Cordoning, DeletionTarget, DrainEnd, Expect, Fence, GrantCredit, Growth, IdleEnd, Preemption,
-    Shrink, Victim,
+    Shrink, Submission, Victim,
 };
 use engine::reasons::{Candidate, Copies, Decision, Obstacle, ReservationHolder, ScoreTerm};
 use engine::state::Avoided;
@@ -61,7 +61,15 @@ fn decision() -> Decision {
         Candidate { cluster: cluster("eu-4"), obstacle: Some(cordoned), score: vec![] },
     ];
     let holders = vec![ReservationHolder { workload: key("big"), uid: Uid(9) }];
-    Decision { candidates, sequence: 9, age_ms: 20, engine: "0.1.0".into(), bypassed: holders, despite: None }
+    Decision {
+        candidates,
+        sequence: 9,
+        age_ms: 20,
+        engine: "0.1.0".into(),
+        bypassed: holders,
+        despite: None,
+        omitted: None,
+    }
 }
 
 fn imagenet() -> DataName {
@@ -124,6 +132,7 @@ fn commands() -> Vec<(&'static str, Command)> {
     let reason = || "its lease ends".to_owned();
     let drain = Cordoning::Drain { reason: Some(reason()), force: true, max_at_once: Some(2) };
     let drained = DrainEnd { term: Term(3), key: key("a"), uid: uid("a"), attempt, cluster: cluster("eu-1") };
+    let item = Submission { key: key("a"), uid: uid("a"), spec: spec.clone().into() };
     let fence = Fence { term: Term(3), key: key("a"), uid: uid("a"), attempt };
     let token_key = PublicKey { x: [1; 32], y: [254; 32] };
     let target = DeletionTarget::Workload { key: key("a"), uid: Some(uid("a")) };
@@ -169,6 +178,7 @@ fn commands() -> Vec<(&'static str, Command)> {
         ("Remember", Command::Remember { term: Term(3), memory: Box::default() }),
         ("Resume", Command::Resume { key: key("a"), uid: uid("a") }),
         ("Revoke", Command::Revoke { whose: Identity::Cluster(cluster("eu-1")) }),
+        ("SubmitList", Command::SubmitList { items: vec![item].into(), atomic: true }),
     ]
 }
 

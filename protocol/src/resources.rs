@@ -25,6 +25,7 @@ impl Resources {
     pub const ZERO: Resources = Resources { cpu_milli: 0, memory_mib: 0, gpu_milli: 0 };
 
     /// Returns true if no resource exceeds that of `capacity`.
+    #[inline]
     pub fn fits_in(&self, capacity: &Resources) -> bool {
         self.cpu_milli <= capacity.cpu_milli
             && self.memory_mib <= capacity.memory_mib
@@ -32,6 +33,7 @@ impl Resources {
     }
 
     /// Subtracts `other`, down to 0.
+    #[inline]
     pub fn saturating_sub(&self, other: &Resources) -> Resources {
         Resources {
             cpu_milli: self.cpu_milli.saturating_sub(other.cpu_milli),
@@ -41,6 +43,7 @@ impl Resources {
     }
 
     /// Multiplies all resources.
+    #[inline]
     pub fn times(&self, count: u64) -> Resources {
         Resources {
             cpu_milli: self.cpu_milli.saturating_mul(count),
@@ -50,6 +53,7 @@ impl Resources {
     }
 
     /// Returns the number of whole GPUs, rounded up.
+    #[inline]
     pub fn gpus(&self) -> u64 {
         self.gpu_milli.div_ceil(1000)
     }

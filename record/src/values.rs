@@ -144,23 +144,28 @@ impl Record for bool {
     }
 }
 
-impl Record for String {
-    fn write(&self, to: &mut Writer) {
-        to.text(self);
-    }
-    fn read(from: &mut Reader<'_>) -> Result<Self, Fault> {
-        from.text().map(Self::from)
-    }
-    fn describe(_: &mut Schema) -> String {
-        "text".into()
-    }
-    fn is_blank(&self) -> bool {
-        self.is_empty()
-    }
-    fn blank() -> Option<Self> {
-        Some(String::new())
-    }
+macro_rules! texts {
+    ($($text:ty),*) => {$(
+        impl Record for $text {
+            fn write(&self, to: &mut Writer) {
+                to.text(self);
+            }
+            fn read(from: &mut Reader<'_>) -> Result<Self, Fault> {
+                from.text().map(Self::from)
+            }
+            fn describe(_: &mut Schema) -> String {
+                "text".into()
+            }
+            fn is_blank(&self) -> bool {
+                self.is_empty()
+            }
+            fn blank() -> Option<Self> {
+                Some(Self::default())
+            }
+        }
+    )*};
 }
+texts!(String, smol_str::SmolStr);
 
 /// Encoded as null or as the value itself. An option of an option would be ambiguous.
 impl<T: Record> Record for Option<T> {

@@ -64,6 +64,7 @@ fn why(explanation: &Explanation) -> Markup {
         }
         @if let Some(decision) = &explanation.decision {
             (candidates(&decision.candidates, Some("chosen")))
+            @if let Some(omitted) = decision.omitted { p { (omitted) } }
             p.note {
                 "Decision based on capacity frame " (decision.sequence) ", " (span(decision.age_ms)) " old at that time, by engine "
                 (decision.engine) ". In a score, lower is better, and the first difference decides."

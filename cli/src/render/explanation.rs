@@ -126,5 +126,8 @@ fn decision_text(decision: &Decision, out: &Out) -> String {
         text.push_str(&format!("\n{}\n", out.heading("Clusters that were not feasible:")));
         text.push_str(&obstacles(&unable).indented(out));
     }
+    if let Some(omitted) = decision.omitted {
+        text.push_str(&format!("\n{omitted}\n"));
+    }
     text
 }

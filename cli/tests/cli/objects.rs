@@ -141,6 +141,7 @@ pub fn placed() -> Value {
             engine: "0.1.0".into(),
             bypassed: vec![],
             despite: None,
+            omitted: None,
         }),
         cures: vec![],
     })

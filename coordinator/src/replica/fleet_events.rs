@@ -180,7 +180,7 @@ fn binding_reason(decision: &Decision) -> String {
     let (Some(chosen), Some(second)) = (feasible.next(), feasible.next()) else {
         return "the only feasible cluster".into();
     };
-    let count = 2 + feasible.count();
+    let count = 2 + feasible.count() + decision.omitted.map_or(0, |omitted| omitted.feasible as usize);
     let own = |name: &str| chosen.score.iter().find(|term| term.name == name).map_or(0, |term| term.value);
     match second.score.iter().find(|term| own(&term.name) < term.value) {
         Some(term) => format!("lowest {} of {count} feasible clusters", term.name),

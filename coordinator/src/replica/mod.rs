@@ -448,7 +448,7 @@ impl Replica {
     /// what is in the state.
     fn plan_if_due(&mut self, now: Now) {
         let is_ready = self.leading_term == Some(self.state.term) && self.planned.is_empty();
-        if is_ready && self.planner.is_due(now.mono) {
+        if is_ready && self.planner.is_due(&self.state, now.mono) {
             let capacity = self.fleet.capacity(now.mono);
             let request = self.planner.request(&self.state, capacity, now);
             self.outputs.push(Output::Plan(Box::new(request)));

@@ -2,15 +2,15 @@
 //! bindings take that the frames do not include yet.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::sync::Arc;
 
-use protocol::capacity::NodeState;
 use protocol::control::GroupPlacement;
-use protocol::ids::{ClusterName, NodeName};
+use protocol::ids::ClusterName;
 use protocol::pool::Amounts;
 use protocol::resources::Resources;
 use protocol::sku::Sku;
 use protocol::workload::GroupNeed;
+use smallvec::SmallVec;
 
 use super::avoidance::AvoidanceMarks;
 use super::fit::{GroupShape, Scorer, packing_order};
@@ -18,8 +18,8 @@ use super::free_capacity::{FreeCapacity, SkuId};
 use super::free_resources::FreeResources;
 use super::model_demand::ModelDemand;
 use super::models::ClusterModels;
-use super::plan_cache::{CachedCluster, ClusterSummary, InFlight, PlanCache};
-use super::waste::{Waste, WasteModel};
+use super::plan_cache::{CachedCluster, ClusterSummary, InFlight, NodeRows, PlanCache};
+use super::waste::{NodeWaste, Waste, WasteModel};
 use super::zones::Zones;
 use crate::capacity::{Capacity, ClusterCapacity, NodeCapacity};
 use crate::state::{Attempt, Cluster, State, Workload};
@@ -36,7 +36,8 @@ pub(crate) struct TargetCluster<'a> {
     /// Nodes that the current workload avoids.
     pub(crate) marks: AvoidanceMarks,
     state: &'a State,
-    node_rows: Option<Rc<BTreeMap<&'a NodeName, u32>>>,
+    /// The index of each of its models in the waste model.
+    fleet_models: SmallVec<[usize; 4]>,
 }
 
 /// How a workload prefers the GPU models that it names.
@@ -52,7 +53,7 @@ pub enum ModelOrder {
 pub(crate) struct LeastWaste<'w> {
     waste: &'w WasteModel,
     /// By the cluster's models.
-    demands: Vec<Option<&'w ModelDemand>>,
+    demands: SmallVec<[Option<&'w ModelDemand>; 8]>,
 }
 
 impl<'w> LeastWaste<'w> {
@@ -60,14 +61,36 @@ impl<'w> LeastWaste<'w> {
     pub(crate) fn new(waste: &'w WasteModel, demands: impl Iterator<Item = Option<&'w ModelDemand>>) -> Self {
         Self { waste, demands: demands.collect() }
     }
+
+    fn demand(&self, sku: SkuId) -> Option<&'w ModelDemand> {
+        *self.demands.get(usize::from(sku?))?
+    }
 }
 
 impl Scorer for LeastWaste<'_> {
     fn waste(&self, sku: SkuId, free: &FreeResources, each: &Resources, members: u64) -> Waste {
-        match sku.and_then(|sku| self.demands.get(usize::from(sku)).copied().flatten()) {
-            Some(demand) => self.waste.waste(demand, free, each, members),
-            None => Waste::default(),
-        }
+        self.demand(sku).map_or_else(Waste::default, |demand| self.waste.waste(demand, free, each, members))
+    }
+
+    fn is_ranked(&self) -> bool {
+        true
+    }
+
+    fn of_node(&self, sku: SkuId, free: &FreeResources) -> NodeWaste {
+        self.demand(sku).map_or_else(NodeWaste::default, |demand| self.waste.of_node(demand, free))
+    }
+
+    fn waste_up_to(
+        &self,
+        sku: SkuId,
+        free: &FreeResources,
+        before: &NodeWaste,
+        each: &Resources,
+        most: i64,
+    ) -> Option<i64> {
+        let Some(demand) = self.demand(sku) else { return (most >= 0).then_some(0) };
+        let bound = Some(self.waste.lower_bound(demand, free, before, each)).filter(|bound| bound.sum() <= most)?;
+        Some(self.waste.waste_from_bound(demand, free, before, each, bound).sum()).filter(|waste| *waste <= most)
     }
 }
 
@@ -95,12 +118,20 @@ impl<'a> TargetCluster<'a> {
         });
         let nodes = frame.map(|frame| &frame.nodes);
         let (summary, free_capacity) = ClusterSummary::of(nodes, cluster.accepts_members(), in_flight, cached);
-        Self { cluster, frame, summary, free_capacity, marks: AvoidanceMarks::default(), state, node_rows: None }
+        Self {
+            cluster,
+            frame,
+            summary,
+            free_capacity,
+            marks: AvoidanceMarks::default(),
+            state,
+            fleet_models: SmallVec::new(),
+        }
     }
 
     /// Returns what the next plan can reuse.
     fn into_cached(self) -> Option<CachedCluster> {
-        self.summary.into_cached(self.free_capacity, &self.frame?.nodes)
+        Some(self.summary.into_cached(self.free_capacity, &self.frame?.nodes))
     }
 
     /// Returns the live attempts in the order of their launches. Each is looked up anew.
@@ -155,8 +186,13 @@ impl<'a> TargetCluster<'a> {
         gang.iter().map(shape).collect()
     }
 
+    /// Looks up its models among those of the fleet, which are sorted. [`Self::scorer`] needs that.
+    pub(super) fn find_models_in(&mut self, fleet: &[&Sku]) {
+        self.fleet_models = self.models().skus().map(|sku| fleet.partition_point(|other| *other < sku)).collect();
+    }
+
     pub(crate) fn scorer<'w>(&self, waste: &'w WasteModel) -> LeastWaste<'w> {
-        LeastWaste::new(waste, self.models().skus().map(|sku| waste.demand(sku)))
+        LeastWaste::new(waste, self.fleet_models.iter().map(|model| waste.demand_at(*model)))
     }
 
     /// Returns the models of this cluster that a group accepts, the best first; equally good ones
@@ -198,20 +234,13 @@ impl<'a> TargetCluster<'a> {
     }
 
     /// Returns the rows of the nodes that accept members, by name. Computed on first use.
-    pub(crate) fn node_rows(&mut self) -> Rc<BTreeMap<&'a NodeName, u32>> {
-        let nodes = (0u32..).zip(self.nodes());
-        let is_open = self.cluster.accepts_members();
-        let open = nodes.filter(|(_, node)| is_open && node.state == NodeState::Ready);
-        let rows = open.map(|(row, node)| (&node.name, row));
-        Rc::clone(self.node_rows.get_or_insert_with(|| Rc::new(rows.collect())))
+    pub(crate) fn node_rows(&mut self) -> Arc<NodeRows> {
+        let nodes = self.nodes();
+        self.summary.rows(nodes)
     }
 
     /// Releases the capacity of placed members.
-    pub(crate) fn release<'g>(
-        &mut self,
-        rows: &BTreeMap<&NodeName, u32>,
-        groups: impl IntoIterator<Item = &'g GroupPlacement>,
-    ) {
+    pub(crate) fn release<'g>(&mut self, rows: &NodeRows, groups: impl IntoIterator<Item = &'g GroupPlacement>) {
         for group in groups {
             for share in &group.nodes {
                 if let Some(row) = rows.get(&share.node) {

@@ -1,30 +1,36 @@
 //! Evaluates clusters for a gang: a feasible one gets a score, another one names the first
 //! obstacle.
 
+use std::borrow::Cow;
+
 use protocol::control::{GroupPlacement, NodeShare};
 use protocol::ids::ClusterName;
 use protocol::workload::{Framework, GroupNeed};
 
 use super::avoidance::NotAvoided;
-use super::clusters::{LeastWaste, ModelOrder, TargetCluster, TargetClusters};
+use super::clusters::{LeastWaste, ModelOrder, TargetCluster};
 use super::fit::{BestFit, Fit, GroupAssignment, GroupShape, NodeFilter, fit, packing_order};
 use super::obstacles::{obstacle_to_cluster, stale_capacity, too_little_free, too_small};
 use super::price::affordable_gangs;
 use super::requirements::Requirements;
 use super::score::Score;
 use super::waste::WasteModel;
-use crate::state::reasons::{Candidate, Decision, Obstacle};
+use crate::state::reasons::{Candidate, Obstacle};
 
-/// The most candidates that a decision keeps: it goes into the log.
-const KEPT_CANDIDATES: usize = 64;
-
-/// A cluster where a gang could run now.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A cluster where a gang could run now. The lowest is best.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct FeasibleCluster {
-    pub(crate) cluster: ClusterName,
     pub(crate) score: Score,
+    pub(crate) cluster: ClusterName,
     /// One for each group.
     pub(crate) assignments: Vec<GroupAssignment>,
+}
+
+impl FeasibleCluster {
+    /// Returns it as a reason of a decision.
+    pub(crate) fn candidate(&self) -> Candidate {
+        Candidate { cluster: self.cluster.clone(), obstacle: None, score: self.score.terms() }
+    }
 }
 
 /// A cluster where a gang can't run now.
@@ -70,42 +76,73 @@ pub(crate) fn evaluate(
     gang: &[GroupNeed],
     reserved: &ReservedNodes<'_>,
 ) -> Evaluation {
-    if let Some(obstacle) = obstacle_to_cluster(target, requirements, framework, gang) {
-        let cluster = target.cluster.info.name.clone();
-        return Evaluation::Infeasible(InfeasibleCluster { cluster, obstacle, may_fit_later: false });
+    let search = ClusterSearch::new(target, requirements, framework, gang);
+    match search.run(target, waste, requirements, gang, reserved.usable) {
+        Some(found) => Evaluation::Feasible(found),
+        None => Evaluation::Infeasible(why_infeasible(target, requirements, framework, gang, reserved)),
     }
-    let mut first = None;
-    // That it can pay for any model at all was checked above.
-    for gang in affordable_gangs(target, requirements.spec, gang) {
-        match evaluate_capacity(target, waste, requirements, &gang, reserved) {
-            Evaluation::Feasible(cluster) => return Evaluation::Feasible(cluster),
-            Evaluation::Infeasible(cluster) => first = first.or(Some(cluster)),
-        }
-    }
-    first.map_or_else(|| evaluate_capacity(target, waste, requirements, gang, reserved), Evaluation::Infeasible)
 }
 
-/// Evaluates the capacity of a cluster that may run the gang.
-fn evaluate_capacity(
+/// A search for a gang in one cluster. It can be repeated while the cluster's free capacity changes.
+pub(crate) struct ClusterSearch {
+    /// The forms of the gang that it can pay for, the best first, each with its shapes. `None` stands for
+    /// the gang itself. There are no forms if the cluster may not run it.
+    forms: Vec<(Option<Vec<GroupNeed>>, Vec<GroupShape>)>,
+}
+
+impl ClusterSearch {
+    pub(crate) fn new(
+        target: &TargetCluster<'_>,
+        requirements: &Requirements<'_>,
+        framework: Framework,
+        gang: &[GroupNeed],
+    ) -> Self {
+        if obstacle_to_cluster(target, requirements, framework, gang).is_some() || stale_capacity(target).is_some() {
+            return Self { forms: vec![] };
+        }
+        let forms = affordable_gangs(target, requirements.spec, gang).into_iter().map(|form| {
+            let shapes = target.shapes(&form, ModelOrder::InOrder);
+            (matches!(form, Cow::Owned(_)).then(|| form.into_owned()), shapes)
+        });
+        Self { forms: forms.collect() }
+    }
+
+    /// Returns the best placement now, if the gang fits.
+    pub(crate) fn run(
+        &self,
+        target: &mut TargetCluster<'_>,
+        waste: &WasteModel,
+        requirements: &Requirements<'_>,
+        gang: &[GroupNeed],
+        allowed: &dyn NodeFilter,
+    ) -> Option<FeasibleCluster> {
+        let (scorer, constraints) =
+            (target.scorer(waste), Constraints { requirements, allowed, order: ModelOrder::InOrder });
+        let mut forms = self.forms.iter();
+        forms.find_map(|(form, shapes)| {
+            best_placement(target, &scorer, form.as_deref().unwrap_or(gang), shapes, &constraints)
+        })
+    }
+}
+
+/// Finds the obstacle of a cluster in which the search found nothing. This costs far more than the
+/// search, because its numbers take a look at every node.
+pub(crate) fn why_infeasible(
     target: &mut TargetCluster<'_>,
-    waste: &WasteModel,
     requirements: &Requirements<'_>,
+    framework: Framework,
     gang: &[GroupNeed],
     reserved: &ReservedNodes<'_>,
-) -> Evaluation {
+) -> InfeasibleCluster {
     let cluster = target.cluster.info.name.clone();
-    let infeasible = |obstacle, may_fit_later| {
-        Evaluation::Infeasible(InfeasibleCluster { cluster: cluster.clone(), obstacle, may_fit_later })
-    };
-    let order = ModelOrder::InOrder;
-    let shapes = target.shapes(gang, order);
-    let stale = stale_capacity(target);
-    let constraints = Constraints { requirements, allowed: reserved.usable, order };
-    if stale.is_none()
-        && let Some(found) = best_placement(target, &target.scorer(waste), gang, &shapes, &constraints)
-    {
-        return Evaluation::Feasible(found);
+    let infeasible = |obstacle, may_fit_later| InfeasibleCluster { cluster, obstacle, may_fit_later };
+    if let Some(obstacle) = obstacle_to_cluster(target, requirements, framework, gang) {
+        return infeasible(obstacle, false);
     }
+    let affordable = affordable_gangs(target, requirements.spec, gang);
+    let gang = affordable.first().map_or(gang, |best| best);
+    let shapes = target.shapes(gang, ModelOrder::InOrder);
+    let stale = stale_capacity(target);
     if let Some(obstacle) = too_small(target, gang, &shapes).or(stale) {
         return infeasible(obstacle, false);
     }
@@ -164,29 +201,6 @@ fn placement(target: &TargetCluster<'_>, need: &GroupNeed, assignment: &GroupAss
         each: need.each,
         sku: target.sku(assignment.sku).cloned(),
         nodes: assignment.nodes.iter().filter_map(share).collect(),
-    }
-}
-
-/// Returns the reasons of a decision: the chosen cluster, then the other feasible ones by score,
-/// then the infeasible ones.
-pub(crate) fn decision(
-    targets: &TargetClusters<'_>,
-    feasible: &[FeasibleCluster],
-    infeasible: &[InfeasibleCluster],
-) -> Decision {
-    let frame = feasible.first().and_then(|cluster| targets.get(&cluster.cluster)?.frame);
-    let scored = feasible.iter().map(|cluster| Candidate {
-        cluster: cluster.cluster.clone(),
-        obstacle: None,
-        score: cluster.score.terms(),
-    });
-    Decision {
-        candidates: scored.chain(obstacles(infeasible)).take(KEPT_CANDIDATES).collect(),
-        sequence: frame.map_or(0, |frame| frame.sequence),
-        age_ms: frame.map_or(0, |frame| frame.age_ms),
-        engine: env!("CARGO_PKG_VERSION").into(),
-        bypassed: vec![],
-        despite: None,
     }
 }
 

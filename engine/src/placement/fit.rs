@@ -13,17 +13,17 @@
 //! are equal to the workload the one where the gang wastes least is chosen. All members of a group
 //! get one model.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::BTreeMap;
 
 use protocol::resources::Resources;
 pub(crate) use protocol::resources::packing_order;
 use protocol::workload::Spread;
 
+use super::assignment::{assign, assign_ranked};
 use super::exact_search::{ExactSearch, MAX_SEARCHED, SEARCH_BUDGET};
 use super::free_capacity::{FreeCapacity, NodeClass, SkuId};
 use super::free_resources::{DEVICE, FreeResources};
-use super::waste::Waste;
+use super::waste::{NodeWaste, Waste};
 use super::zones::ZoneRanks;
 
 /// How many combinations of models are tried for one gang in one cluster.
@@ -53,13 +53,23 @@ impl GroupShape {
         if self.zones.accept(class.zone) { self.spread.most(class.members(&self.each)) } else { 0 }
     }
 
+    /// Returns how many of its members fit on a node of this class, but no more than `most`.
+    #[inline]
+    pub(super) fn members_up_to(&self, class: &NodeClass, most: u64) -> u64 {
+        match most {
+            // The usual case needs no divisions.
+            1 => u64::from(class.free().holds(&self.each) && self.zones.accept(class.zone)),
+            _ => self.members(class).min(most),
+        }
+    }
+
     fn needs_shares(&self) -> bool {
         (1..DEVICE).contains(&self.each.gpu_milli)
     }
 }
 
 /// The nodes for the members of one group.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct GroupAssignment {
     pub(crate) sku: SkuId,
     /// The number of members by the row of their node.
@@ -107,6 +117,29 @@ impl NodeFilter for AllNodes {
 pub(crate) trait Scorer {
     /// Returns what is wasted if members of this size are placed on a node of this model.
     fn waste(&self, sku: SkuId, free: &FreeResources, each: &Resources, members: u64) -> Waste;
+
+    /// Returns true if searches keep rankings of these scores. Only one scorer of a cluster may.
+    fn is_ranked(&self) -> bool {
+        false
+    }
+
+    /// Returns what a node wastes as it is.
+    fn of_node(&self, _sku: SkuId, _free: &FreeResources) -> NodeWaste {
+        NodeWaste::default()
+    }
+
+    /// Returns the total waste of one member on a node, unless it exceeds `most`. `before` is the result
+    /// of [`Self::of_node`].
+    fn waste_up_to(
+        &self,
+        sku: SkuId,
+        free: &FreeResources,
+        _before: &NodeWaste,
+        each: &Resources,
+        most: i64,
+    ) -> Option<i64> {
+        Some(self.waste(sku, free, each, 1).sum()).filter(|waste| *waste <= most)
+    }
 }
 
 /// Uses the fullest nodes that suffice.
@@ -166,6 +199,14 @@ pub(crate) fn fit(
 ) -> Fit {
     if gang.iter().any(|group| group.each.gpu_milli > 0 && group.skus.is_empty()) {
         return Fit::No;
+    }
+    // A single member can't be split among models, so one ranking serves for all of them.
+    if let [member @ GroupShape { count: 1, .. }] = gang
+        && scorer.is_ranked()
+    {
+        let mut assignment = GroupAssignment::on(None);
+        let (placed, waste) = assign_ranked(capacity, allowed, member, &mut assignment, scorer);
+        return if placed == 1 { Fit::Fits(vec![assignment], waste) } else { Fit::No };
     }
     // Most gangs have one group and nothing to choose. With many clusters this is most of what an
     // evaluation costs.
@@ -276,19 +317,17 @@ fn total_waste(
 /// Places a gang of one group if all of it fits. It takes nothing away from itself, so nothing is
 /// allocated.
 fn fit_group(
-    capacity: &FreeCapacity,
+    capacity: &mut FreeCapacity,
     allowed: &dyn NodeFilter,
     group: &GroupShape,
     sku: SkuId,
     scorer: &dyn Scorer,
 ) -> Option<(GroupAssignment, Waste)> {
-    let fitting = fitting_classes(capacity, allowed, group, sku);
-    let total = fitting.iter().map(|class| class.nodes.saturating_mul(class.members)).fold(0, u64::saturating_add);
-    if total < group.count {
+    if fitting_members(capacity, allowed, group, sku) < group.count {
         return None;
     }
     let mut assignment = GroupAssignment::on(sku);
-    let (placed, waste) = assign(capacity, fitting, group, &mut assignment, scorer);
+    let (placed, waste) = assign(capacity, allowed, group, &mut assignment, scorer);
     (placed == group.count).then_some((assignment, waste))
 }
 
@@ -320,101 +359,11 @@ pub(crate) fn place_group(
     assignment: &mut GroupAssignment,
     scorer: &dyn Scorer,
 ) -> (u64, Waste) {
-    let fitting = fitting_classes(capacity, allowed, group, assignment.sku);
-    let (placed, waste) = assign(capacity, fitting, group, assignment, scorer);
+    let (placed, waste) = assign(capacity, allowed, group, assignment, scorer);
     for (row, members) in &assignment.nodes {
         capacity.take(*row, &group.each, *members);
     }
     (placed, waste)
-}
-
-/// A class on whose nodes members of a group fit.
-struct FittingClass<'c> {
-    class: &'c NodeClass,
-    /// The number of its nodes.
-    nodes: u64,
-    /// How many members fit on each.
-    members: u64,
-}
-
-/// Returns the classes on which members of a group fit, in packing order.
-fn fitting_classes<'c>(
-    capacity: &'c FreeCapacity,
-    allowed: &'c dyn NodeFilter,
-    group: &GroupShape,
-    sku: SkuId,
-) -> Vec<FittingClass<'c>> {
-    let classes = usable_classes(capacity, allowed, &group.each, sku);
-    let fitting = classes.map(|(class, nodes)| FittingClass { class, nodes, members: group.members(class) });
-    fitting.filter(|class| class.members > 0).collect()
-}
-
-/// Does what [`place_group`] does, but allocates nothing: each node gets all members that fit on
-/// it, so none is chosen twice.
-fn assign(
-    capacity: &FreeCapacity,
-    fitting: Vec<FittingClass<'_>>,
-    group: &GroupShape,
-    assignment: &mut GroupAssignment,
-    scorer: &dyn Scorer,
-) -> (u64, Waste) {
-    let (mut left, mut waste) = (group.count, Waste::default());
-    for ScoredClass { of: FittingClass { class, members: most, .. }, members: scored, waste: of_scored } in
-        best_first(fitting, group, scorer)
-    {
-        for row in capacity.nodes(class) {
-            if left == 0 {
-                return (group.count, waste);
-            }
-            let members = most.min(left);
-            waste = waste.plus(&match members == scored {
-                true => of_scored,
-                false => scorer.waste(class.sku, class.free(), &group.each, members),
-            });
-            *assignment.nodes.entry(row).or_default() += members;
-            left -= members;
-        }
-    }
-    (group.count - left, waste)
-}
-
-/// A class with what a number of members would waste on one of its nodes.
-struct ScoredClass<'c> {
-    of: FittingClass<'c>,
-    members: u64,
-    waste: Waste,
-}
-
-/// Returns the classes that a group uses: those where a member wastes least come first, those with
-/// faults later, and those where the workload failed last. Members without GPUs stay off GPU nodes
-/// as long as they fit elsewhere.
-fn best_first<'c>(fitting: Vec<FittingClass<'c>>, group: &GroupShape, scorer: &dyn Scorer) -> Vec<ScoredClass<'c>> {
-    let score = |of: FittingClass<'c>| {
-        let members = of.members.min(group.count);
-        let waste = scorer.waste(of.class.sku, of.class.free(), &group.each, members);
-        Some(ScoredClass { of, members, waste })
-    };
-    let mut scored: Vec<Option<ScoredClass<'c>>> = fitting.into_iter().map(score).collect();
-    let ranks = scored.iter().enumerate().filter_map(|(index, scored)| {
-        let ScoredClass { of: FittingClass { class, .. }, members, waste } = scored.as_ref()?;
-        let mean = waste.sum() / (*members).max(1) as i64;
-        let is_cpu_on_gpu_node = group.each.gpu_milli == 0 && class.sku.is_some();
-        let beside_faults = group.each.gpu_milli > 0 && class.free().beside_faults;
-        let first = (class.failures(), group.zones.of(class.zone), is_cpu_on_gpu_node, beside_faults);
-        // Among equals the first in packing order.
-        Some(Reverse((first, mean, class.free().all.gpu_milli, index)))
-    });
-    // A heap and no sort: most groups use one of thousands of classes.
-    let mut ranks: BinaryHeap<_> = ranks.collect();
-    let (mut used, mut left) = (vec![], group.count);
-    while left > 0
-        && let Some(Reverse((.., index))) = ranks.pop()
-        && let Some(class) = scored[index].take()
-    {
-        left = left.saturating_sub(class.of.nodes.saturating_mul(class.of.members));
-        used.push(class);
-    }
-    used
 }
 
 /// All combinations of models, the first group's changing last.

@@ -1,90 +1,19 @@
-//! The free capacity of a cluster's nodes by class. Nodes of one model and zone with the same free
-//! devices, shares, cpu and memory are equivalent, so that a search looks at classes and not at
-//! nodes. Allocating capacity moves a node to another class, and can be rolled back.
+//! The free capacity of a cluster's nodes. A search looks at classes of equivalent nodes. Allocating
+//! capacity moves a node to another class, and can be rolled back.
 //!
 //! Among equivalent nodes those whose GPUs are measured to be least active are used first, in
 //! coarse steps.
 
-use std::cmp::Ordering;
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use protocol::capacity::Sharing;
 use protocol::resources::Resources;
 
 use super::free_resources::FreeResources;
+pub(crate) use super::node_classes::{AVOIDED, NodeClass, ReservationId, SkuId, failed_mark};
+use super::node_classes::{FAILED, NodeClasses, NodeOrder, reservation};
+use super::ranking::Rankings;
 use super::zones::ZoneId;
-
-/// A GPU model, as an index of the cluster's sorted models; `None` for nodes without GPUs.
-pub(crate) type SkuId = Option<u16>;
-
-/// A reservation, as its index in the plan; or one of the marks below while a workload is being
-/// placed.
-pub(crate) type ReservationId = u16;
-/// A node where the current workload failed `n` times has the mark `FAILED + n`: it is not
-/// reserved, and used last. No reservation has such a high number.
-const FAILED: ReservationId = 1 << 15;
-/// The mark of a node that is not used.
-pub(crate) const AVOIDED: ReservationId = ReservationId::MAX;
-
-/// Returns the mark of a node that is used after those with fewer failures.
-pub(crate) fn failed_mark(failures: u32) -> ReservationId {
-    FAILED + ReservationId::try_from(failures.min(1000)).unwrap_or(0)
-}
-
-/// Returns the reservation that a mark means, or [`AVOIDED`].
-fn reservation(mark: Option<ReservationId>) -> Option<ReservationId> {
-    mark.filter(|mark| *mark < FAILED || *mark == AVOIDED)
-}
-
-/// A class of equivalent nodes. The order is the packing order: nodes without GPUs first, then the
-/// fullest that suffice. Allocating capacity moves a node to a smaller class.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct NodeClass {
-    pub(crate) sku: SkuId,
-    pub(crate) zone: ZoneId,
-    free: FreeResources,
-    mark: Option<ReservationId>,
-}
-
-impl Ord for NodeClass {
-    fn cmp(&self, other: &Self) -> Ordering {
-        let amounts =
-            |class: &Self| (class.sku, class.free.all.gpu_milli, class.free.all.cpu_milli, class.free.all.memory_mib);
-        let rest = |class: &Self| (class.zone, class.free.sharing, class.free.beside_faults, class.mark);
-        let shares = || self.free.shares.cmp(&other.free.shares);
-        amounts(self).cmp(&amounts(other)).then_with(shares).then_with(|| rest(self).cmp(&rest(other)))
-    }
-}
-
-impl PartialOrd for NodeClass {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl NodeClass {
-    /// Returns the reservation of its nodes, or [`AVOIDED`].
-    pub(crate) fn reserved_for(&self) -> Option<ReservationId> {
-        reservation(self.mark)
-    }
-
-    /// Returns how often the current workload failed on its nodes: the more often, the later they
-    /// are used.
-    pub(crate) fn failures(&self) -> ReservationId {
-        self.mark.map_or(0, |mark| mark.saturating_sub(FAILED))
-    }
-
-    /// Returns what is free on each of its nodes.
-    pub(crate) fn free(&self) -> &FreeResources {
-        &self.free
-    }
-
-    /// Returns how many members of this size fit on each of its nodes.
-    pub(crate) fn members(&self, each: &Resources) -> u64 {
-        self.free.members(each)
-    }
-}
 
 /// Identifies the free capacity of a cluster at one time: it is equal if the generations are.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -99,25 +28,6 @@ struct UndoEntry {
     after: Generation,
 }
 
-/// The order of a node in its class, the least active first. It has four bytes, because there are
-/// as many as nodes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct NodeOrder(u32);
-
-impl NodeOrder {
-    /// More than enough for the nodes of a cluster (`protocol::capacity::MAX_NODES`).
-    const ROW_BITS: u32 = 28;
-
-    fn new(activity: u8, row: u32) -> Self {
-        debug_assert!(row >> Self::ROW_BITS == 0, "a cluster has no {row} nodes");
-        Self(u32::from(activity) << Self::ROW_BITS | row)
-    }
-
-    fn row(self) -> u32 {
-        self.0 & ((1 << Self::ROW_BITS) - 1)
-    }
-}
-
 /// A node that is added.
 pub(crate) struct NewNode {
     pub(crate) sku: SkuId,
@@ -129,7 +39,7 @@ pub(crate) struct NewNode {
 }
 
 /// The free capacity of a cluster. Nodes are named by their rows in its capacity frame.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct FreeCapacity {
     skus: Vec<SkuId>,
     zones: Vec<ZoneId>,
@@ -137,15 +47,20 @@ pub(crate) struct FreeCapacity {
     free: Vec<FreeResources>,
     /// Reservations and marks; shorter than `free` if the other nodes have none.
     marks: Vec<Option<ReservationId>>,
-    /// How often each node has changed.
-    versions: Vec<u32>,
-    classes: BTreeMap<NodeClass, BTreeSet<NodeOrder>>,
+    classes: NodeClasses,
+    rankings: Rankings,
     undo_log: Vec<UndoEntry>,
-    /// Whether something was changed that can't be rolled back.
-    is_committed: bool,
     generation: Generation,
     /// The last generation that was given out.
     last_generation: u64,
+}
+
+impl PartialEq for FreeCapacity {
+    /// Compares what is free and reserved, not how it came about.
+    fn eq(&self, other: &Self) -> bool {
+        (&self.skus, &self.zones, &self.activity) == (&other.skus, &other.zones, &other.activity)
+            && (&self.free, &self.classes) == (&other.free, &other.classes)
+    }
 }
 
 impl FreeCapacity {
@@ -155,7 +70,6 @@ impl FreeCapacity {
             capacity.skus.push(sku);
             capacity.zones.push(zone);
             capacity.activity.push(activity);
-            capacity.versions.push(0);
             let is_open = free.is_some();
             capacity.free.push(free.unwrap_or_default());
             if is_open {
@@ -167,15 +81,14 @@ impl FreeCapacity {
 
     /// Returns the classes in packing order, each with its number of nodes.
     pub(crate) fn classes(&self) -> impl Iterator<Item = (&NodeClass, u64)> + '_ {
-        self.classes.iter().map(|(class, nodes)| (class, nodes.len() as u64))
+        self.classes.range(..)
     }
 
     /// Returns the classes of one model with at least this much free GPU.
     pub(crate) fn of_model(&self, sku: SkuId, gpu_milli: u64) -> impl Iterator<Item = (&NodeClass, u64)> + '_ {
         let least = Resources { gpu_milli, ..Resources::default() };
         let first = NodeClass { sku, zone: 0, free: FreeResources::whole(least, Sharing::Any), mark: None };
-        let classes = self.classes.range(first..).take_while(move |(class, _)| class.sku == sku);
-        classes.map(|(class, nodes)| (class, nodes.len() as u64))
+        self.classes.range(first..).take_while(move |(class, _)| class.sku == sku)
     }
 
     /// Returns the number of classes.
@@ -185,7 +98,7 @@ impl FreeCapacity {
 
     /// Returns the nodes of a class, the least active first.
     pub(crate) fn nodes(&self, class: &NodeClass) -> impl Iterator<Item = u32> + '_ {
-        self.classes.get(class).into_iter().flatten().map(|node| node.row())
+        self.classes.nodes(class)
     }
 
     /// Returns the first node of a class.
@@ -203,32 +116,30 @@ impl FreeCapacity {
         &self.free[row as usize]
     }
 
-    /// Returns how often a node has changed. What is known of it holds as long as this stays the
-    /// same.
-    pub(crate) fn version(&self, row: u32) -> u32 {
-        self.versions[row as usize]
+    /// Returns the rankings, with the classes that they rank.
+    pub(super) fn rankings(&mut self) -> (&mut Rankings, &NodeClasses) {
+        (&mut self.rankings, &self.classes)
     }
 
-    /// Returns the first of the nodes that are equivalent to what this one was, unless it comes
-    /// before this one.
-    pub(crate) fn first_after(&self, row: u32, was: &FreeResources) -> Option<u32> {
-        let first = self.first(&self.class_with(row, was))?;
-        (self.order(first) > self.order(row)).then_some(first)
+    /// Drops the rankings, because classes are scored differently from now on.
+    pub(super) fn forget_rankings(&mut self) {
+        self.rankings = Rankings::default();
     }
 
-    /// Returns the first node of each class of a model with at least this much free GPU.
-    pub(crate) fn first_nodes(&self, sku: SkuId, gpu_milli: u64) -> impl Iterator<Item = u32> + '_ {
-        self.of_model(sku, gpu_milli).filter_map(|(class, _)| self.first(class))
-    }
-
-    /// Replaces what is free on a node; `None` if it accepts no members any more.
-    pub(crate) fn replace(&mut self, row: u32, free: Option<FreeResources>) {
-        self.is_committed = true;
-        let is_open = free.is_some();
-        self.set(row, free.unwrap_or_default());
-        if !is_open {
-            self.remove(row);
+    /// Replaces what is free on a node, and its activity. `None` stands for a node that accepts no
+    /// members. This is not rolled back.
+    pub(crate) fn replace(&mut self, row: u32, free: Option<FreeResources>, activity: u8) {
+        let (is_open, free) = (free.is_some(), free.unwrap_or_default());
+        // Nothing is free on a closed node, so that value alone does not tell whether it was open.
+        if free == *self.on_node(row) && free != FreeResources::default() && activity == self.activity[row as usize] {
+            return;
         }
+        self.remove(row);
+        (self.free[row as usize], self.activity[row as usize]) = (free, activity);
+        if is_open {
+            self.insert(row);
+        }
+        self.begin_generation();
     }
 
     pub(crate) fn sku(&self, row: u32) -> SkuId {
@@ -279,35 +190,27 @@ impl FreeCapacity {
     pub(crate) fn roll_back_to(&mut self, checkpoint: usize) {
         while self.undo_log.len() > checkpoint {
             let Some(entry) = self.undo_log.pop() else { return };
-            let version = self.version(entry.row).wrapping_sub(1);
             let is_last_change = self.generation == entry.after;
             self.set(entry.row, entry.free_before);
-            // The node's earlier results are valid again.
-            self.versions[entry.row as usize] = version;
             if is_last_change {
                 self.generation = entry.before;
             }
         }
     }
 
-    /// Makes all changes so far permanent: they can't be rolled back any more.
-    pub(crate) fn commit(&mut self) {
-        self.is_committed |= !self.undo_log.is_empty();
-        self.undo_log.clear();
+    /// Makes all changes so far permanent, and returns the rows that they concern.
+    pub(crate) fn commit(&mut self) -> Vec<u32> {
+        self.undo_log.drain(..).map(|entry| entry.row).collect()
     }
 
-    /// Resets everything to what it was at first: nothing is allocated or reserved. Returns false
-    /// if that is not possible.
-    pub(crate) fn reset(&mut self) -> bool {
-        self.roll_back_to(0);
+    /// Removes all reservations and marks.
+    pub(crate) fn clear_marks(&mut self) {
         for row in (0u32..).take(self.marks.len()) {
             if self.mark_of(row).is_some() {
                 self.reserve_for(row, None);
             }
         }
         self.marks.clear();
-        (self.generation, self.last_generation) = (Generation::default(), 0);
-        !self.is_committed
     }
 
     /// Returns the reservation of a node, or [`AVOIDED`].
@@ -350,26 +253,19 @@ impl FreeCapacity {
     /// Inserts a node into its class.
     fn insert(&mut self, row: u32) {
         let (class, order) = (self.class_with(row, self.on_node(row)), self.order(row));
-        self.classes.entry(class).or_default().insert(order);
+        self.classes.insert(class, order);
     }
 
     /// Removes a node from its class. Returns false if it was in none.
     fn remove(&mut self, row: u32) -> bool {
         let (class, order) = (self.class_with(row, self.on_node(row)), self.order(row));
-        let Entry::Occupied(mut nodes) = self.classes.entry(class) else { return false };
-        let was_there = nodes.get_mut().remove(&order);
-        if nodes.get().is_empty() {
-            nodes.remove();
-        }
-        self.begin_generation();
-        was_there
+        self.classes.remove(class, order)
     }
 
     fn set(&mut self, row: u32, free: FreeResources) {
         self.remove(row);
         self.free[row as usize] = free;
         self.insert(row);
-        self.versions[row as usize] = self.versions[row as usize].wrapping_add(1);
         self.begin_generation();
     }
 }

@@ -3,30 +3,32 @@
 //!
 //! | | |
 //! |---|---|
-//! | `clusters`, `free_capacity`, `free_resources`, `models`, `zones` | the clusters of a plan, and what is free in them; `plan_cache` keeps them for the next plan |
+//! | `clusters`, `free_capacity`, `node_classes`, `free_resources`, `models`, `zones` | the clusters of a plan, and what is free in them; `plan_cache` keeps them for the next plan |
 //! | `evaluation`, `requirements`, `obstacles`, `avoidance`, `price` | whether a cluster is feasible for a gang, and if not, why |
-//! | `fit`, `exact_search` | whether a gang fits into free capacity |
+//! | `fit`, `assignment`, `exact_search` | whether a gang fits into free capacity, and on which nodes |
 //! | `score`, `waste`, `model_demand`, `cutting_stock` | which of several placements is best |
-//! | `placer`, `ranking_index`, `ranking`, `member_ranker`, `node_changes` | the best node for a single member, without a look at the whole fleet |
+//! | `ranking` | the best nodes of a cluster for a group, without a look at all of them |
+//! | `decision` | the reasons that a binding records |
+//! | `placer` | the clusters together with the waste model |
 
+mod assignment;
 pub(crate) mod avoidance;
 pub(crate) mod clusters;
 mod cutting_stock;
+pub(crate) mod decision;
 pub(crate) mod evaluation;
 mod exact_search;
 pub(crate) mod fit;
 pub(crate) mod free_capacity;
 pub(crate) mod free_resources;
-mod member_ranker;
 mod model_demand;
 pub(crate) mod models;
-mod node_changes;
+mod node_classes;
 pub(crate) mod obstacles;
 pub(crate) mod placer;
 pub(crate) mod plan_cache;
 pub(crate) mod price;
 mod ranking;
-mod ranking_index;
 pub(crate) mod requirements;
 mod score;
 mod waste;

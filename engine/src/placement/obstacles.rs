@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::capacity::{NodeState, Sharing};
 use protocol::control::ClusterInfo;
-use protocol::resources::Gpus;
+use protocol::resources::{Gpus, Resources};
 use protocol::workload::{Framework, GroupNeed};
 
 use super::avoidance::NotAvoided;
@@ -15,7 +15,6 @@ use super::fit::{
 };
 use super::free_capacity::{AVOIDED, FreeCapacity, SkuId};
 use super::free_resources::{DEVICE, FreeResources};
-use super::plan_cache::free_after_attempts;
 use super::price::within_budget;
 use super::requirements::Requirements;
 use crate::capacity::{FRESH_MS, NodeCapacity};
@@ -156,19 +155,19 @@ pub(crate) fn too_little_free(target: &mut TargetCluster<'_>, gang: &[GroupNeed]
         node.state == NodeState::Ready && is_accepted(node) && target.free_capacity.reserved_for(row) != Some(AVOIDED)
     };
     let (on_avoided, avoided) = target.fit_on_avoided(need, |row| target.node(row).is_some_and(is_accepted));
-    let more_if = |free_then: &dyn Fn(&NodeCapacity, &FreeResources) -> FreeResources| -> u32 {
-        let more = nodes().filter(|(row, node)| is_usable(*row, node)).map(|(row, node)| {
-            let free = target.free_capacity.on_node(row);
-            let members = |free: &FreeResources| need.spread.most(free.members(each));
-            members(&free_then(node, free)).saturating_sub(members(free))
-        });
-        narrow(more.fold(0, u64::saturating_add))
-    };
-    let with_devices = |free: &FreeResources, devices: u16| {
-        let mut more = free.clone();
-        more.all.gpu_milli += u64::from(devices) * DEVICE;
-        more
-    };
+    let members = |free: &FreeResources| need.spread.most(free.members(each));
+    let mut held = [0u64; 4];
+    for (row, node) in nodes().filter(|(row, node)| is_usable(*row, node)) {
+        let free = target.free_capacity.on_node(row);
+        let with_devices = |devices: u16| {
+            let all = Resources { gpu_milli: free.all.gpu_milli + u64::from(devices) * DEVICE, ..free.all };
+            if devices == 0 { 0 } else { members(&FreeResources { all, ..free.clone() }) }
+        };
+        let (now, idle) = (members(free), members(&FreeResources::after_attempts(node)));
+        let then = [with_devices(node.ghosts), with_devices(node.sick), with_devices(node.foreign), idle];
+        held.iter_mut().zip(then).for_each(|(sum, then)| *sum = sum.saturating_add(then.saturating_sub(now)));
+    }
+    let [held_by_ghosts, held_by_sick, held_by_foreign, held_by_attempts] = held.map(narrow);
     Obstacle::NoRoom {
         group: need.name.clone(),
         each: need.each,
@@ -177,10 +176,10 @@ pub(crate) fn too_little_free(target: &mut TargetCluster<'_>, gang: &[GroupNeed]
         zones: need.zones.require.clone(),
         needs: need.count,
         fits: narrow(first.fitting),
-        held_by_ghosts: more_if(&|node, free| with_devices(free, node.ghosts)),
-        held_by_sick: more_if(&|node, free| with_devices(free, node.sick)),
-        held_by_foreign: more_if(&|node, free| with_devices(free, node.foreign)),
-        held_by_attempts: more_if(&|node, free| free_after_attempts(node).unwrap_or_else(|| free.clone())),
+        held_by_ghosts,
+        held_by_sick,
+        held_by_foreign,
+        held_by_attempts,
         on_avoided: narrow(on_avoided),
         avoided,
     }

@@ -1,16 +1,14 @@
-//! Results that depend on one cluster alone, kept for the next plan. Between two plans one
-//! cluster in a hundred changes, and computing all clusters of a large fleet takes longer than a
-//! small plan.
+//! Results that are kept for the next plan: computing all clusters of a large fleet takes longer than
+//! a thousand placements.
 //!
 //! The cached data of a cluster depends on three things: the nodes of its frame, whether it accepts
-//! members, and which members are in flight. It is reused if these are the same again (for nodes:
-//! if nobody changed them, see `capacity::NodesVersion`), and computed anew otherwise, so nobody
-//! has to invalidate it. Debug builds compute everything that is reused again, and compare.
-//!
-//! A plan allocates capacity, reserves nodes and marks them. All of that is undone when it ends.
-//! That costs as much as the plan did; a copy would cost as much as the fleet has.
+//! members, and which members are in flight. The next plan compares these, so nobody has to invalidate
+//! the cache. If only free capacity differs, the nodes concerned are updated, together with those on
+//! which the last plan allocated something. Otherwise the cluster is computed anew. Debug builds compute
+//! everything that is reused again, and compare.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use protocol::capacity::NodeState;
 use protocol::ids::{ClusterName, NodeName};
@@ -21,32 +19,43 @@ use super::clusters::activity;
 use super::free_capacity::{FreeCapacity, NewNode};
 use super::free_resources::FreeResources;
 use super::models::ClusterModels;
+use super::waste::WasteModel;
 use super::zones::Zones;
-use crate::capacity::{NodeCapacity, Nodes, NodesVersion};
+use crate::capacity::{NodeCapacity, Nodes};
 
-/// Results of a plan that the next one reuses. It saves time and changes no decision.
+/// Results of a plan that the next one reuses. It saves time, and changes no decision except through
+/// the age of a large fleet's waste model (`placer`).
 #[derive(Debug, Clone, Default)]
-pub struct PlanCache(BTreeMap<ClusterName, CachedCluster>);
+pub struct PlanCache {
+    clusters: BTreeMap<ClusterName, CachedCluster>,
+    /// The model by which the clusters' rankings were made.
+    pub(super) waste_model: Option<WasteModel>,
+}
 
 impl PlanCache {
     pub(super) fn take(&mut self, cluster: &ClusterName) -> Option<CachedCluster> {
-        self.0.remove(cluster)
+        self.clusters.remove(cluster)
     }
 }
 
 impl FromIterator<(ClusterName, CachedCluster)> for PlanCache {
     fn from_iter<I: IntoIterator<Item = (ClusterName, CachedCluster)>>(clusters: I) -> Self {
-        Self(clusters.into_iter().collect())
+        Self { clusters: clusters.into_iter().collect(), waste_model: None }
     }
 }
 
 /// The cached data of one cluster.
 #[derive(Debug, Clone)]
 pub(crate) struct CachedCluster {
-    nodes: NodesVersion,
+    nodes: Nodes,
     summary: ClusterSummary,
     free_capacity: FreeCapacity,
+    /// The rows on which the plan allocated or released capacity.
+    touched: Vec<u32>,
 }
+
+/// The rows of the nodes that accept members, by name.
+pub(crate) type NodeRows = BTreeMap<NodeName, u32>;
 
 /// The members in flight by node: what each needs, and how many there are.
 pub(super) type InFlight = BTreeMap<NodeName, Vec<(Resources, u64)>>;
@@ -63,13 +72,15 @@ pub(super) struct ClusterSummary {
     pub(super) free: Amounts,
     empty: Option<FreeCapacity>,
     healthy: Option<FreeCapacity>,
+    rows: Option<Arc<NodeRows>>,
 }
 
 impl ClusterSummary {
     fn new(nodes: &[NodeCapacity], is_open: bool, in_flight: InFlight) -> (Self, FreeCapacity) {
         let (models, zones) = (ClusterModels::of(nodes), Zones::of(nodes));
-        let summary = Self { is_open, in_flight, models, zones, free: Amounts::default(), empty: None, healthy: None };
-        summary.with_free_capacity(nodes)
+        let capacity = free_capacity(nodes, &models, &zones, |node| unassigned(node, &in_flight).filter(|_| is_open));
+        let free = models.free_in(&capacity);
+        (Self { is_open, in_flight, models, zones, free, empty: None, healthy: None, rows: None }, capacity)
     }
 
     /// Summarizes a cluster, and reuses what is cached of it as far as that is still valid.
@@ -80,31 +91,43 @@ impl ClusterSummary {
         cached: Option<CachedCluster>,
     ) -> (Self, FreeCapacity) {
         let there = nodes.map_or(&[][..], |nodes| nodes);
-        let is_valid = |cached: &CachedCluster| nodes.is_some_and(|nodes| cached.nodes.is_of(nodes));
-        let Some(CachedCluster { summary, free_capacity, .. }) = cached.filter(is_valid) else {
-            return Self::new(there, is_open, in_flight);
-        };
-        let (summary, free_capacity) = match summary.is_open == is_open && summary.in_flight == in_flight {
-            true => (summary, free_capacity),
-            // The models, zones and empty nodes depend on the nodes alone.
-            false => {
-                let healthy = summary.healthy.filter(|_| summary.is_open == is_open);
-                Self { is_open, in_flight, healthy, ..summary }.with_free_capacity(there)
+        let cached = cached.filter(|cached| cached.summary.is_open == is_open);
+        let changed = cached.as_ref().zip(nodes).and_then(|(cached, nodes)| changed_rows(&cached.nodes, nodes));
+        let Some((cached, mut changed)) = cached.zip(changed) else { return Self::new(there, is_open, in_flight) };
+        let CachedCluster { mut summary, mut free_capacity, touched, .. } = cached;
+        changed.extend(touched);
+        if summary.in_flight != in_flight {
+            let (rows, before) = (summary.rows(there), &summary.in_flight);
+            let new = in_flight.iter().filter(|(name, members)| before.get(*name) != Some(*members));
+            let arrived = before.iter().filter(|(name, _)| !in_flight.contains_key(*name));
+            changed.extend(new.chain(arrived).filter_map(|(name, _)| rows.get(name)));
+            summary.in_flight = in_flight;
+        }
+        changed.sort_unstable();
+        changed.dedup();
+        for &row in &changed {
+            let node = &there[row as usize];
+            free_capacity.replace(row, unassigned(node, &summary.in_flight).filter(|_| is_open), activity(node));
+            if let Some(empty) = &mut summary.empty {
+                empty.replace(row, Some(FreeResources::whole(node.total, node.sharing)), activity(node));
             }
-        };
+            if let Some(healthy) = &mut summary.healthy {
+                healthy.replace(row, free_after_attempts(node).filter(|_| is_open), activity(node));
+            }
+        }
+        if !changed.is_empty() {
+            summary.free = summary.models.free_in(&free_capacity);
+        }
         debug_assert!(summary.is_valid(&free_capacity, there), "the cached cluster differs from what is computed now");
         (summary, free_capacity)
     }
 
-    fn with_free_capacity(mut self, nodes: &[NodeCapacity]) -> (Self, FreeCapacity) {
-        let in_flight = |node: &NodeCapacity| self.in_flight.get(&node.name).into_iter().flatten();
-        let free = |node: &NodeCapacity| {
-            let open = free_now(node).filter(|_| self.is_open)?;
-            Some(in_flight(node).fold(open, without_members))
-        };
-        let free_capacity = free_capacity(nodes, &self.models, &self.zones, free);
-        self.free = self.models.free_in(&free_capacity);
-        (self, free_capacity)
+    /// Returns the rows of the nodes that accept members. Computed on first use.
+    pub(super) fn rows(&mut self, nodes: &[NodeCapacity]) -> Arc<NodeRows> {
+        let open = (0u32..).zip(nodes).filter(|(_, node)| self.is_open && node.state == NodeState::Ready);
+        Arc::clone(
+            self.rows.get_or_insert_with(|| Arc::new(open.map(|(row, node)| (node.name.clone(), row)).collect())),
+        )
     }
 
     /// Returns whether all of this is what would be computed of these nodes now.
@@ -131,13 +154,40 @@ impl ClusterSummary {
         self.healthy.get_or_insert_with(|| free_capacity(nodes, &self.models, &self.zones, free))
     }
 
-    /// Resets everything to what it was when it was computed, and returns `None` if that is not
-    /// possible.
-    pub(super) fn into_cached(mut self, mut free_capacity: FreeCapacity, nodes: &Nodes) -> Option<CachedCluster> {
-        let others = [&mut self.empty, &mut self.healthy].into_iter().flatten();
-        let is_reset = others.chain([&mut free_capacity]).all(FreeCapacity::reset);
-        is_reset.then(|| CachedCluster { nodes: nodes.version(), summary: self, free_capacity })
+    /// Returns what the next plan can reuse. Allocations stay, because it finds most of them in flight.
+    pub(super) fn into_cached(mut self, mut free_capacity: FreeCapacity, nodes: &Nodes) -> CachedCluster {
+        for other in [&mut self.empty, &mut self.healthy].into_iter().flatten() {
+            other.roll_back_to(0);
+            other.clear_marks();
+        }
+        free_capacity.clear_marks();
+        CachedCluster { nodes: nodes.clone(), summary: self, touched: free_capacity.commit(), free_capacity }
     }
+}
+
+/// Returns the rows whose free capacity or activity differs, or `None` if the nodes differ in more than
+/// that.
+fn changed_rows(before: &Nodes, now: &Nodes) -> Option<Vec<u32>> {
+    let mut changed = vec![];
+    if before.is_copy_of(now) {
+        return Some(changed);
+    }
+    for (row, (before, now)) in (0u32..).zip(before.iter().zip(now)) {
+        let kind = |node: &NodeCapacity| (node.state, node.sharing, node.total);
+        if kind(before) != kind(now) || (&before.name, &before.sku, &before.zone) != (&now.name, &now.sku, &now.zone) {
+            return None;
+        }
+        let usage = |node: &NodeCapacity| (node.free, node.ghosts, node.sick, node.foreign, activity(node));
+        if usage(before) != usage(now) || !before.shares.iter().eq(&now.shares) {
+            changed.push(row);
+        }
+    }
+    (before.len() == now.len()).then_some(changed)
+}
+
+/// Returns what is free on a node without the members in flight, or `None` if it accepts no members.
+fn unassigned(node: &NodeCapacity, in_flight: &InFlight) -> Option<FreeResources> {
+    Some(in_flight.get(&node.name).into_iter().flatten().fold(free_now(node)?, without_members))
 }
 
 fn free_capacity(
@@ -206,7 +256,7 @@ mod tests {
             free_capacity.take(0, &Resources { cpu_milli: 1_000, memory_mib: 1, gpu_milli: 300 }, 2);
             free_capacity.give(1, &Resources { cpu_milli: 1_000, memory_mib: 1, gpu_milli: 0 }, 1);
         }
-        summary.into_cached(free_capacity, nodes).unwrap()
+        summary.into_cached(free_capacity, nodes)
     }
 
     fn in_flight() -> InFlight {
@@ -234,9 +284,9 @@ mod tests {
         let (summary, _) = again(cached(&nodes, true, in_flight()), &nodes, true, InFlight::new());
         assert!(summary.empty.is_some() && summary.healthy.is_some(), "they do not depend on what is in flight");
         let (summary, _) = again(cached(&nodes, true, in_flight()), &nodes, false, in_flight());
-        assert!(summary.empty.is_some() && summary.healthy.is_none(), "nothing is healthy in a closed cluster");
+        assert!(summary.healthy.is_none(), "nothing is healthy in a closed cluster");
         let (summary, _) = again(cached(&nodes, false, in_flight()), &nodes, true, in_flight());
-        assert!(summary.empty.is_some() && summary.healthy.is_none());
+        assert!(summary.healthy.is_none());
     }
 
     #[test]
@@ -253,20 +303,19 @@ mod tests {
     #[should_panic(expected = "the cached cluster differs")]
     fn what_is_reused_is_compared() {
         let nodes = nodes();
-        let before = CachedCluster { nodes: nodes.version(), ..cached(&self::nodes(), true, in_flight()) };
+        let before =
+            CachedCluster { nodes: nodes.clone(), touched: vec![], ..cached(&self::nodes(), true, in_flight()) };
         let free_capacity = cached(&nodes, true, InFlight::new()).free_capacity;
         ClusterSummary::of(Some(&nodes), true, in_flight(), Some(CachedCluster { free_capacity, ..before }));
     }
 
     #[test]
-    fn committed_changes_are_not_cached() {
-        let nodes = nodes();
-        let (summary, mut free_capacity) = ClusterSummary::of(Some(&nodes), true, InFlight::new(), None);
-        free_capacity.take(0, &Resources { gpu_milli: 1_000, ..Resources::ZERO }, 1);
-        free_capacity.commit();
-        assert!(summary.clone().into_cached(free_capacity, &nodes).is_none());
-        let (_, mut free_capacity) = ClusterSummary::of(Some(&nodes), true, InFlight::new(), None);
-        free_capacity.replace(0, None);
-        assert!(summary.into_cached(free_capacity, &nodes).is_none());
+    fn changes_of_free_capacity_only_update_their_nodes() {
+        let mut nodes = nodes();
+        let before = cached(&nodes, true, in_flight());
+        (nodes[0].sick, nodes[0].free.gpu_milli, nodes[1].activity_percent) = (1, 3_000, Some(90));
+        nodes[2].free.cpu_milli = 0;
+        let (summary, _) = again(before, &nodes, true, in_flight());
+        assert!(summary.empty.is_some() && summary.healthy.is_some());
     }
 }

@@ -1,174 +1,204 @@
-//! The best nodes for one member request. Only the next ones are sorted. Of the others, which are
-//! many and change before they are needed, it is only known that they are no better, and most of
-//! them have not even been scored.
+//! The best classes of a cluster for each kind of group, kept from one search to the next, and from
+//! plan to plan. So a search costs as much as has changed, however many nodes there are.
+//!
+//! The rank of a class depends on nothing but the class, the group and the waste model. A ranking
+//! therefore only adds the classes that have appeared since its last use, and skips those that are
+//! gone. It keeps the best few. Once these are used up, it scores all classes again.
+//!
+//! The result is the same as that of a look at every class: a property test checks that.
 
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::BTreeMap;
 
-use super::node_changes::NodeRef;
+use smallvec::SmallVec;
+
+use super::fit::{GroupShape, NodeFilter, Scorer};
+use super::node_classes::{ClassHandle, NodeClass, NodeClasses, ReservationId, SkuId};
 use super::waste::NodeWaste;
+use super::zones::ZoneId;
 
-/// How many nodes are sorted at a time. Few in tests, so that small fleets reach the cases of large
-/// ones.
-const SORTED: usize = if cfg!(test) { 2 } else { 64 };
-/// The most other nodes that are kept. If there are more, the better half stays.
-const KEPT: usize = if cfg!(test) { 4 } else { 2048 };
+/// How many classes a ranking keeps at least. Few in tests, so that small clusters reach the cases of
+/// large ones.
+const KEPT: usize = if cfg!(test) { 2 } else { 16 };
+/// The most rankings of a cluster.
+const MAX_RANKINGS: usize = 1024;
 
-/// A scored node, the best first.
+/// The criteria that outweigh waste, the most important first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct RankedNode {
-    /// The index of its model in the request.
-    pub(crate) model_rank: u64,
-    /// Whether a member without GPUs would be on a node with some.
-    pub(crate) cpu_on_gpu: bool,
-    /// Whether the node has sick devices or ghosts.
-    pub(crate) beside_faults: bool,
-    /// Wasted GPU, in steps.
-    pub(crate) wasted: i64,
-    /// The price of an hour.
-    pub(crate) cost: u64,
-    /// Wasted GPU, in millionths.
-    pub(crate) exactly: i64,
-    /// The index of the cluster among the targets.
-    pub(crate) cluster: u32,
-    /// Free GPU on the node: among equals the fullest is best.
-    pub(crate) gpu_milli: u64,
-    /// The node's row.
-    pub(crate) row: u32,
-    /// The version of the node that was scored. For another version the score means nothing.
-    pub(crate) version: u32,
+pub(super) struct Preference {
+    /// The tier of the model among those that the group accepts.
+    tier: u16,
+    failures: ReservationId,
+    zone: Option<ZoneId>,
+    /// Members without GPUs stay off GPU nodes as long as they fit elsewhere.
+    is_cpu_on_gpu_node: bool,
+    beside_faults: bool,
 }
 
-impl RankedNode {
-    pub(crate) fn node(&self) -> NodeRef {
-        NodeRef { cluster: self.cluster, row: self.row }
+impl Preference {
+    /// Returns how a group prefers a class, or `None` if it does not accept its model.
+    #[inline]
+    pub(super) fn of(group: &GroupShape, class: &NodeClass) -> Option<Self> {
+        let needs_gpus = group.each.gpu_milli > 0;
+        let has_model = |tier: &Vec<u16>| class.sku.is_some_and(|sku| tier.contains(&sku));
+        Some(Self {
+            tier: if needs_gpus { group.skus.iter().position(has_model)? as u16 } else { 0 },
+            failures: class.failures(),
+            zone: group.zones.of(class.zone),
+            is_cpu_on_gpu_node: !needs_gpus && class.sku.is_some(),
+            beside_faults: needs_gpus && class.free().beside_faults,
+        })
     }
 }
 
-/// Scores nodes for one request.
-pub(crate) trait NodeRanker {
-    /// Data of a node that is computed along with its lower bound.
-    type Bounded;
+/// How good a class is for a group. The lowest is best.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    preference: Preference,
+    /// The mean waste of a member.
+    waste: i64,
+    /// The index of the model among those that the group accepts.
+    model: u16,
+    gpu_milli: u64,
+    /// The rest is the beginning of the packing order, which decides among equals.
+    sku: SkuId,
+    cpu_milli: u64,
+}
 
-    /// Returns a lower bound of a node's score, if the member fits there. This is cheaper than the
-    /// score. `waste` is what the node wastes already, if that is known.
-    fn bound(&self, node: NodeRef, waste: Option<&NodeWaste>) -> Option<(RankedNode, Self::Bounded)>;
-    /// Returns the score of a node.
-    fn score(&self, bound: RankedNode, bounded: Self::Bounded) -> RankedNode;
-    /// Returns the current version of a node.
-    fn version(&self, node: NodeRef) -> u32;
+/// The best classes for one group.
+#[derive(Debug, Clone, Default)]
+struct Ranking {
+    /// The best first. It has all classes below `limit` on which a member fits, and some that are gone.
+    best: Vec<(Rank, ClassHandle)>,
+    limit: Option<Rank>,
+    /// The length at which `best` is cut off; 0 before its first use.
+    kept: usize,
+    /// The number of classes that had been created at its last use.
+    seen: u64,
+}
 
-    /// Returns whether the node has not changed since it was scored.
-    fn is_current(&self, ranked: &RankedNode) -> bool {
-        self.version(ranked.node()) == ranked.version
+/// The rankings of a cluster.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Rankings {
+    by_group: BTreeMap<GroupShape, Ranking>,
+    /// What the class in each slot wastes as it is. That is the same for all groups.
+    wastes: Vec<Option<(ClassHandle, NodeWaste)>>,
+}
+
+/// Classes in the order in which a group uses them.
+pub(super) type BestClasses = SmallVec<[ClassHandle; 4]>;
+
+impl Rankings {
+    /// Returns the best classes for a group, until they hold all of it, or all on which members fit.
+    pub(super) fn best(
+        &mut self,
+        classes: &NodeClasses,
+        group: &GroupShape,
+        allowed: &dyn NodeFilter,
+        scorer: &dyn Scorer,
+    ) -> BestClasses {
+        let mut search = RankingSearch { classes, group, scorer, wastes: &mut self.wastes };
+        if let Some(ranking) = self.by_group.get_mut(group) {
+            return search.run(ranking, allowed);
+        }
+        if self.by_group.len() >= MAX_RANKINGS {
+            self.by_group.clear();
+        }
+        search.run(self.by_group.entry(group.clone()).or_default(), allowed)
     }
 }
 
-/// A node that has not been scored.
-#[derive(Debug, Clone, Copy)]
-struct UnscoredNode {
-    node: NodeRef,
-    version: u32,
+/// One use of a ranking.
+struct RankingSearch<'s> {
+    classes: &'s NodeClasses,
+    group: &'s GroupShape,
+    scorer: &'s dyn Scorer,
+    wastes: &'s mut Vec<Option<(ClassHandle, NodeWaste)>>,
 }
 
-/// The best nodes for one request.
-#[derive(Debug, Default)]
-pub(crate) struct Ranking {
-    next: BinaryHeap<Reverse<RankedNode>>,
-    /// All nodes in `next` are better than this, and all other known ones are not. `None` if all
-    /// known nodes are in `next`.
-    limit: Option<RankedNode>,
-    scored: Vec<RankedNode>,
-    unscored: Vec<UnscoredNode>,
-    /// Nodes that are no better than this are not all known. `None` if all are.
-    dropped_from: Option<RankedNode>,
-}
-
-impl Ranking {
-    /// Returns whether some nodes are unknown.
-    pub(crate) fn has_dropped(&self) -> bool {
-        self.dropped_from.is_some()
-    }
-
-    /// Adds a node in its current version. `waste` is what it wastes already, if that is known.
-    pub(crate) fn add(&mut self, node: NodeRef, waste: Option<&NodeWaste>, ranker: &impl NodeRanker) {
-        let Some((bound, bounded)) = ranker.bound(node, waste) else { return };
-        if self.dropped_from.is_some_and(|dropped| bound >= dropped) {
-            return;
-        }
-        if self.limit.is_some_and(|limit| bound >= limit) {
-            self.unscored.push(UnscoredNode { node, version: bound.version });
-            return self.trim(ranker);
-        }
-        let ranked = ranker.score(bound, bounded);
-        debug_assert!(bound <= ranked, "{bound:?} is no lower bound of {ranked:?}");
-        if self.dropped_from.is_some_and(|dropped| ranked >= dropped) {
-            return;
-        }
-        if self.limit.is_some_and(|limit| ranked >= limit) {
-            self.scored.push(ranked);
-            return self.trim(ranker);
-        }
-        self.next.push(Reverse(ranked));
-        if self.next.len() > 2 * SORTED {
-            let next = std::mem::take(&mut self.next).into_iter().map(|Reverse(ranked)| ranked);
-            self.sort(next.filter(|ranked| ranker.is_current(ranked)).collect());
-        }
-    }
-
-    /// Returns the best node, and drops those before it that have changed.
-    pub(crate) fn best(&mut self, ranker: &impl NodeRanker) -> Option<RankedNode> {
-        loop {
-            while let Some(Reverse(ranked)) = self.next.peek() {
-                if ranker.is_current(ranked) {
-                    return Some(*ranked);
-                }
-                self.next.pop();
+impl RankingSearch<'_> {
+    fn run(&mut self, ranking: &mut Ranking, allowed: &dyn NodeFilter) -> BestClasses {
+        let classes = self.classes;
+        if let Some(new) = classes.since(ranking.seen).filter(|_| ranking.kept > 0) {
+            new.for_each(|(handle, class)| self.add(ranking, handle, class));
+            ranking.seen = classes.created();
+            if let Some(best) = self.select(ranking, allowed) {
+                return best;
             }
-            self.limit?;
-            self.limit = None;
-            let others = self.take_others(ranker);
-            self.sort(others);
+        }
+        let mut kept = ranking.kept.max(KEPT);
+        loop {
+            *ranking = Ranking { best: vec![], limit: None, kept, seen: classes.created() };
+            classes.all().for_each(|(handle, class)| self.add(ranking, handle, class));
+            if let Some(best) = self.select(ranking, allowed) {
+                return best;
+            }
+            // The group is large, or the best nodes are reserved for others.
+            kept *= 4;
         }
     }
 
-    /// Makes the best of these nodes the next ones, and sets the limit behind them. All of them
-    /// must be better than the current limit.
-    fn sort(&mut self, mut nodes: Vec<RankedNode>) {
-        if nodes.len() > SORTED {
-            let (_, middle, _) = nodes.select_nth_unstable(SORTED);
-            self.limit = Some(*middle);
-            self.scored.extend(nodes.drain(SORTED..));
+    /// Selects classes for the group. Returns `None` if it needs some beyond the ranking's limit.
+    fn select(&self, ranking: &mut Ranking, allowed: &dyn NodeFilter) -> Option<BestClasses> {
+        let gone = ranking.best.iter().take_while(|(_, handle)| self.classes.get(*handle).is_none()).count();
+        ranking.best.drain(..gone);
+        let (mut selected, mut left) = (BestClasses::new(), self.group.count);
+        for equals in ranking.best.chunk_by_mut(|a, b| a.0 == b.0) {
+            equals.sort_unstable_by_key(|(_, handle)| self.classes.get(*handle));
+            for (_, handle) in equals {
+                let Some(class) = self.classes.get(*handle).filter(|class| allowed.allows(class)) else { continue };
+                selected.push(*handle);
+                let nodes = self.classes.nodes_in(handle.slot).len() as u64;
+                left = left.saturating_sub(nodes.saturating_mul(self.group.members_up_to(class, left)));
+                if left == 0 {
+                    return Some(selected);
+                }
+            }
         }
-        self.next = nodes.into_iter().map(Reverse).collect();
+        ranking.limit.is_none().then_some(selected)
     }
 
-    /// Takes out the nodes behind the limit that have not changed, and scores them.
-    fn take_others(&mut self, ranker: &impl NodeRanker) -> Vec<RankedNode> {
-        let mut nodes = std::mem::take(&mut self.scored);
-        nodes.retain(|ranked| ranker.is_current(ranked));
-        let unscored = std::mem::take(&mut self.unscored).into_iter();
-        let current = unscored.filter(|unscored| ranker.version(unscored.node) == unscored.version);
-        let scored = current.filter_map(|unscored| {
-            let (bound, bounded) = ranker.bound(unscored.node, None)?;
-            Some(ranker.score(bound, bounded))
-        });
-        let dropped_from = self.dropped_from;
-        nodes.extend(scored.filter(|ranked| dropped_from.is_none_or(|dropped| *ranked < dropped)));
-        nodes
+    fn add(&mut self, ranking: &mut Ranking, handle: ClassHandle, class: &NodeClass) {
+        let Some(rank) = self.rank_below(ranking.limit.as_ref(), handle, class) else { return };
+        let best = &mut ranking.best;
+        best.insert(best.partition_point(|(other, _)| *other <= rank), (rank, handle));
+        if best.len() >= 2 * ranking.kept {
+            best.retain(|(_, handle)| self.classes.get(*handle).is_some());
+            if let Some(&(limit, _)) = best.get(ranking.kept) {
+                best.truncate(best.partition_point(|(other, _)| *other < limit));
+                ranking.limit = Some(limit);
+            }
+        }
     }
 
-    /// Drops the worst nodes if there are too many.
-    fn trim(&mut self, ranker: &impl NodeRanker) {
-        if self.scored.len() + self.unscored.len() <= KEPT {
-            return;
+    /// Returns the rank of a class if members fit there, and it is below the limit.
+    fn rank_below(&mut self, limit: Option<&Rank>, handle: ClassHandle, class: &NodeClass) -> Option<Rank> {
+        let (group, sku, free) = (self.group, class.sku, class.free());
+        let members = Some(group.members_up_to(class, group.count)).filter(|members| *members > 0)?;
+        let preference = Preference::of(group, class)?;
+        let most = match limit {
+            Some(limit) if limit.preference < preference => return None,
+            Some(limit) if limit.preference == preference => limit.waste,
+            _ => i64::MAX,
+        };
+        let waste = match members {
+            1 => self.scorer.waste_up_to(sku, free, &self.waste_of(handle, class), &group.each, most)?,
+            _ => self.scorer.waste(sku, free, &group.each, members).sum() / members as i64,
+        };
+        let model = group.models().position(|model| Some(model) == sku).unwrap_or(0) as u16;
+        let rank = Rank { preference, waste, model, gpu_milli: free.all.gpu_milli, sku, cpu_milli: free.all.cpu_milli };
+        limit.is_none_or(|limit| rank < *limit).then_some(rank)
+    }
+
+    fn waste_of(&mut self, handle: ClassHandle, class: &NodeClass) -> NodeWaste {
+        if self.wastes.len() <= handle.slot {
+            self.wastes.resize(handle.slot + 1, None);
         }
-        let mut nodes = self.take_others(ranker);
-        if nodes.len() > KEPT / 2 {
-            let (_, middle, _) = nodes.select_nth_unstable(KEPT / 2);
-            self.dropped_from = Some(*middle);
-            nodes.truncate(KEPT / 2);
+        match &mut self.wastes[handle.slot] {
+            Some((of, waste)) if *of == handle => *waste,
+            other => other.insert((handle, self.scorer.of_node(class.sku, class.free()))).1,
         }
-        self.scored = nodes;
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -86,22 +86,20 @@ impl Score {
         }
     }
 
-    /// Returns everything that decides, except the name.
-    #[cfg(test)]
-    pub(crate) fn decisive(&self) -> Self {
-        let name = ClusterName::new("any").expect("a constant name is valid");
-        Self { name, kinds: Waste::default(), ..self.clone() }
-    }
-
     /// Returns the score as reasons, the most important first.
     pub(crate) fn terms(&self) -> Vec<ScoreTerm> {
         let term = |name: &str, value: i64, unit: &str| ScoreTerm { name: name.into(), value, unit: unit.into() };
         let count = |name, value: u64, unit| term(name, i64::try_from(value).unwrap_or(i64::MAX), unit);
         let milli = |micro: i64| micro.div_euclid(1000);
         let Waste { pieces, starved, fragments, claimed } = self.kinds;
-        let kinds = [("pieces", pieces), ("starved-of-cpu", starved), ("fragments", fragments), ("claimed", claimed)];
+        let kinds = [
+            ("wasted-pieces", pieces),
+            ("wasted-starved-of-cpu", starved),
+            ("wasted-fragments", fragments),
+            ("wasted-claimed", claimed),
+        ];
         let kinds = kinds.into_iter().filter(|(_, micro)| milli(*micro) != 0);
-        let kinds = kinds.map(|(kind, micro)| term(&format!("wasted-{kind}"), milli(micro), "gpu-milli"));
+        let kinds = kinds.map(|(kind, micro)| term(kind, milli(micro), "gpu-milli"));
         let terms = [
             self.remote_data.map(|data| count("data-elsewhere", data.0 / 1024, "Gi")),
             Some(count("region", self.region, "")),

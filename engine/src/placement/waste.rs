@@ -78,9 +78,10 @@ pub(crate) struct WasteModel {
     remainders: RemainderValues,
     /// Millionths of a GPU for which a thousandth of a core suffices, times 2^[`WEIGHT_BITS`].
     gpu_per_cpu: u64,
-    /// The fleet's models, sorted.
-    models: Vec<Sku>,
-    /// The demand for each.
+    /// The mix and the fleet for which it was made.
+    mix: DemandMix,
+    fleet: BTreeMap<Sku, u64>,
+    /// The demand for each of the fleet's models, in their order.
     demands: Vec<ModelDemand>,
 }
 
@@ -102,14 +103,29 @@ impl WasteModel {
         Self {
             remainders: remainder_values(&pieces.into_iter().collect::<Vec<_>>()),
             gpu_per_cpu: gpu_per_cpu.and_then(|gpu| u64::try_from(gpu).ok()).unwrap_or(u64::MAX),
-            models: fleet.keys().cloned().collect(),
+            mix: mix.clone(),
+            fleet: fleet.clone(),
             demands: fleet.keys().map(demand).collect(),
         }
     }
 
+    /// Returns true if it was made for this mix and fleet.
+    pub(super) fn is_for(&self, mix: &DemandMix, fleet: &BTreeMap<Sku, u64>) -> bool {
+        self.mix == *mix && self.fleet == *fleet
+    }
+
+    /// Returns true if the mix, and the GPUs of each model, have changed by no more than an eighth. A large
+    /// mix may grow further as long as it keeps its proportions.
+    pub(super) fn is_close_to(&self, mix: &DemandMix, fleet: &BTreeMap<Sku, u64>) -> bool {
+        self.fleet.keys().eq(fleet.keys())
+            && self.fleet.values().zip(fleet.values()).all(|(before, now)| before.abs_diff(*now) <= before / 8)
+            && (self.mix.distance(mix) <= self.mix.members() / 8 || self.mix.has_settled_like(mix))
+    }
+
     /// Returns the demand for a model.
+    #[cfg(test)]
     pub(crate) fn demand(&self, sku: &Sku) -> Option<&ModelDemand> {
-        self.demands.get(self.models.binary_search(sku).ok()?)
+        self.demands.get(self.fleet.keys().position(|model| model == sku)?)
     }
 
     /// Returns the demand for a model by its index among the fleet's.

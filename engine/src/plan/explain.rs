@@ -68,7 +68,7 @@ pub fn explain_workload(
             None if is_abandoned(state, workload) => vec![forget(workload)],
             None => vec![],
         },
-        decision: workload.attempts.last().filter(|_| waiting.is_none()).map(|a| a.decision.clone()),
+        decision: workload.attempts.last().filter(|_| waiting.is_none()).map(|a| (*a.decision).clone()),
         waiting,
     }
 }

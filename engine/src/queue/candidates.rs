@@ -4,34 +4,29 @@
 //! score, another one names its obstacle. If no cluster is feasible, nodes may be reserved for the
 //! workload, and other workloads preempted after the pass.
 
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+
 use protocol::ids::ClusterName;
 use protocol::pool::{Amounts, PoolSpec};
 use protocol::workload::GroupNeed;
 
-use super::evaluations::ClassKey;
+use super::evaluations::Evaluations;
 use super::models::Allowed;
 use super::preemption::{BlockedGang, MAX_BLOCKED, VictimScope};
-use super::request::{ClassId, PlacementRequest, Unschedulable};
+use super::request::{PlacementRequest, Unschedulable};
 use super::reservations::{ReservationAccess, is_lent};
 use super::{SchedulingPass, StepOutcome};
 use crate::placement::avoidance::fits_elsewhere;
 use crate::placement::clusters::TargetCluster;
-use crate::placement::evaluation::{
-    Evaluation, FeasibleCluster, InfeasibleCluster, ReservedNodes, decision, evaluate, place_gang,
-};
+use crate::placement::decision::NamedClusters;
+use crate::placement::evaluation::{FeasibleCluster, InfeasibleCluster, obstacles, place_gang};
 use crate::placement::free_capacity::ReservationId;
 use crate::placement::obstacles::is_permanent;
 use crate::quota::admission::AdmissionRequest;
 use crate::state::Cluster;
-use crate::state::reasons::{Decision, Obstacle, QuotaBound, ReservationHolder, Shortfall, WaitCause};
+use crate::state::reasons::{Candidate, Decision, Obstacle, QuotaBound, ReservationHolder, Shortfall, WaitCause};
 use crate::state::usage::{holds, needs};
-
-/// All clusters as candidates for one gang.
-pub(super) struct Candidates {
-    /// The best first.
-    feasible: Vec<FeasibleCluster>,
-    infeasible: Vec<InfeasibleCluster>,
-}
 
 impl<'a> SchedulingPass<'a> {
     /// Places a workload away from where it failed recently, or finds out why it can't be placed.
@@ -65,72 +60,28 @@ impl<'a> SchedulingPass<'a> {
         request: &PlacementRequest<'a>,
         must_avoid: bool,
     ) -> Result<StepOutcome<'a>, Unschedulable> {
-        let Allowed { gang, denied } = match self.allowed_models(&self.ledger, request, request.admission) {
+        let allowed = match self.allowed_models(&self.ledger, request, request.admission) {
             Ok(allowed) => allowed,
             Err(shortfall) => return Err(self.over_quota(request, shortfall)),
         };
-        let mut candidates = self.evaluate_clusters(request, &gang, &request.access);
-        if candidates.feasible.is_empty() && request.admission.may_use_reserved_quota {
+        let Allowed { gang, denied } = &allowed;
+        let mut evaluations = self.evaluate_clusters(request, gang, &request.access);
+        if evaluations.feasible().next().is_none() && request.admission.may_use_reserved_quota {
             let wider = self.reservations.backfill_access(&request.access);
             if wider.is_wider_than(&request.access) {
-                candidates = self.evaluate_clusters(request, &gang, &wider);
+                self.evaluations.keep(evaluations);
+                evaluations = self.evaluate_clusters(request, gang, &wider);
             }
         }
-        self.blame_quota_for_denied_models(request, &denied, &mut candidates.infeasible);
-        if candidates.feasible.is_empty() {
-            return Err(self.without_capacity(request, &gang, candidates.infeasible, must_avoid));
+        if evaluations.feasible().next().is_none() {
+            let mut infeasible = self.infeasible_clusters(request, &mut evaluations, usize::MAX);
+            self.evaluations.keep(evaluations);
+            self.blame_quota_for_denied_models(request, denied, &mut infeasible);
+            return Err(self.without_capacity(request, gang, infeasible, must_avoid));
         }
-        self.choose(request, &gang, candidates)
-    }
-
-    /// Evaluates every cluster for a gang that may use these reserved nodes.
-    fn evaluate_clusters(
-        &mut self,
-        request: &PlacementRequest<'a>,
-        gang: &[GroupNeed],
-        access: &ReservationAccess,
-    ) -> Candidates {
-        let (mut feasible, mut infeasible) = (vec![], vec![]);
-        // A workload that avoids nodes sees other capacity than its equivalents.
-        let is_ordinary = request.avoids.is_empty();
-        let key = ClassKey { class: ClassId::of(request.class), access: access.clone() };
-        let cache = self.evaluations.of_class(key, &request.workload.spec, gang);
-        let reservations = &self.reservations;
-        let obstacle = |target: &TargetCluster<'_>| reservations.obstacle(target, access);
-        let reserved = ReservedNodes { usable: access, obstacle: &obstacle };
-        for (index, target) in self.placer.targets.values_mut().enumerate() {
-            let name = &target.cluster.info.name;
-            if let Some((workload, cluster)) = request.companion.as_ref().filter(|(_, cluster)| cluster != name) {
-                let obstacle = Obstacle::ElsewhereThan { workload: workload.clone(), cluster: cluster.clone() };
-                infeasible.push(InfeasibleCluster { cluster: name.clone(), obstacle, may_fit_later: false });
-                continue;
-            }
-            let generation = target.free_capacity.generation();
-            let mut evaluate = || {
-                let waste = &self.placer.waste_model;
-                evaluate(target, waste, &request.requirements, request.framework, gang, &reserved)
-            };
-            let evaluation = match cache.get(index, generation).filter(|_| is_ordinary) {
-                Some(known) => {
-                    debug_assert_eq!(*known, evaluate(), "the cached evaluation of {name} still holds");
-                    known.clone()
-                }
-                None => {
-                    let evaluation = evaluate();
-                    if is_ordinary {
-                        cache.insert(index, generation, evaluation.clone());
-                    }
-                    evaluation
-                }
-            };
-            match evaluation {
-                Evaluation::Feasible(cluster) => feasible.push(cluster),
-                Evaluation::Infeasible(cluster) => infeasible.push(cluster),
-            }
-        }
-        // The lowest score is the best.
-        feasible.sort_by(|a, b| a.score.cmp(&b.score));
-        Candidates { feasible, infeasible }
+        let outcome = self.choose(request, &allowed, &mut evaluations);
+        self.evaluations.keep(evaluations);
+        outcome.map_err(|shortfall| self.over_quota(request, shortfall))
     }
 
     /// Takes the best cluster where the gang fits its pool's quota. Groups that fit it on their
@@ -138,49 +89,53 @@ impl<'a> SchedulingPass<'a> {
     fn choose(
         &mut self,
         request: &PlacementRequest<'a>,
-        gang: &[GroupNeed],
-        candidates: Candidates,
-    ) -> Result<StepOutcome<'a>, Unschedulable> {
-        let (pools, pool, admission) = (&self.context.state.pools, &request.class.pool, request.admission);
-        let Candidates { mut feasible, infeasible } = candidates;
-        let mut shortfall = None;
-        while let Some(best) = feasible.first() {
+        Allowed { gang, denied }: &Allowed,
+        evaluations: &mut Evaluations<'a>,
+    ) -> Result<StepOutcome<'a>, Shortfall> {
+        let state = self.context.state;
+        // A heap and no sort: only the first few of a hundred clusters matter.
+        let mut feasible: BinaryHeap<_> = evaluations.feasible().map(Reverse).collect();
+        let infeasible = evaluations.len() - feasible.len();
+        let (best, held) = loop {
+            let Reverse(best) = feasible.peek().expect("the caller saw a feasible cluster");
             let held = self.would_hold(best, gang);
-            match self.ledger.shortfall(pools, pool, &held, admission) {
-                Some(found) => shortfall = Some(found),
-                None => {
-                    let mut holders = self.ledger.preempted_for(pool, &held, admission);
-                    holders.extend(self.reservations.preempted_for(&self.placer, best, &request.access));
-                    holders.sort();
-                    holders.dedup();
-                    let outcome = self.bind(request, gang, Candidates { feasible, infeasible }, holders);
-                    self.ledger.allocate(pools, pool, &held, request.class.preemptible);
-                    return Ok(outcome);
-                }
-            }
-            feasible.remove(0);
-        }
-        let shortfall = shortfall.expect("every feasible cluster was found to exceed the quota");
-        Err(self.over_quota(request, shortfall))
+            match self.ledger.shortfall(&state.pools, &request.class.pool, &held, request.admission) {
+                None => break (FeasibleCluster::clone(best), held),
+                Some(shortfall) if feasible.len() == 1 => return Err(shortfall),
+                Some(_) => feasible.pop(),
+            };
+        };
+        let named = NamedClusters::among(feasible.len(), infeasible, state.level);
+        let by_score = std::iter::from_fn(|| feasible.pop()).take(named.feasible);
+        let mut candidates: Vec<Candidate> = by_score.map(|Reverse(cluster)| cluster.candidate()).collect();
+        let mut infeasible = self.infeasible_clusters(request, evaluations, named.infeasible);
+        self.blame_quota_for_denied_models(request, denied, &mut infeasible);
+        candidates.extend(obstacles(&infeasible));
+        let target = self.placer.targets.get(&best.cluster).expect("a feasible cluster has joined");
+        let decision = named.decision(target, candidates);
+        Ok(self.bind(request, gang, best, &held, decision))
     }
 
-    /// Allocates the first candidate to a workload. `bypassed` are the holders of reservations that
-    /// it uses.
+    /// Allocates capacity and quota to a workload.
     fn bind(
         &mut self,
         request: &PlacementRequest<'a>,
         gang: &[GroupNeed],
-        candidates: Candidates,
-        bypassed: Vec<ReservationHolder>,
+        best: FeasibleCluster,
+        held: &Amounts,
+        decision: Decision,
     ) -> StepOutcome<'a> {
-        let Candidates { feasible, infeasible } = candidates;
-        let reasons = decision(&self.placer.targets, &feasible, &infeasible);
-        let best = feasible.into_iter().next().expect("the caller saw a feasible cluster");
+        let pool = &request.class.pool;
+        let mut bypassed = self.ledger.preempted_for(pool, held, request.admission);
+        bypassed.extend(self.reservations.preempted_for(&self.placer, &best, &request.access));
+        bypassed.sort();
+        bypassed.dedup();
+        self.ledger.allocate(&self.context.state.pools, pool, held, request.class.preemptible);
         let target = self.placer.targets.get_mut(&best.cluster).expect("a feasible cluster has joined");
         let placement = place_gang(target, gang, &best.assignments);
         debug_assert!(!holds(&placement).is_empty() || gang.is_empty(), "a placed gang holds something");
         let despite = request.avoids.first_avoided(&best.cluster, &placement).map(|(_, avoided)| avoided);
-        let decision = Decision { bypassed, despite, ..reasons };
+        let decision = Decision { bypassed, despite, ..decision };
         StepOutcome::Placed { workload: request.workload, cluster: best.cluster, placement, decision }
     }
 
@@ -284,7 +239,11 @@ impl<'a> SchedulingPass<'a> {
         request: &PlacementRequest<'a>,
         gang: &[GroupNeed],
     ) -> Vec<FeasibleCluster> {
-        self.evaluate_clusters(request, gang, &request.access).feasible
+        let evaluations = self.evaluate_clusters(request, gang, &request.access);
+        let mut feasible: Vec<FeasibleCluster> = evaluations.feasible().cloned().collect();
+        self.evaluations.keep(evaluations);
+        feasible.sort_by(|a, b| a.score.cmp(&b.score));
+        feasible
     }
 
     /// Returns the main reason why no cluster is feasible.

@@ -1,70 +1,154 @@
-//! Evaluations of clusters, kept for equivalent workloads. One holds until the cluster's free
-//! capacity changes. So in a long queue of equivalent workloads, a step evaluates only the cluster
-//! that took the last one. Debug builds evaluate again at each hit, and compare.
+//! Evaluations of all clusters for a gang, kept for equivalent workloads. One holds until the cluster's
+//! free capacity changes. So in a long queue of equivalent workloads, a step searches only the cluster
+//! that took the last one. Obstacles are only worked out for clusters that a reason names. Debug builds
+//! evaluate again at each hit, and compare.
 
 use std::collections::BTreeMap;
 
-use protocol::workload::{DataNeed, GroupNeed, PlacementSpec, WorkloadSpec};
+use protocol::workload::{GroupNeed, WorkloadSpec};
 
-use super::request::ClassId;
+use super::SchedulingPass;
+use super::request::{ClassId, PlacementRequest};
 use super::reservations::ReservationAccess;
-use crate::placement::evaluation::Evaluation;
+use crate::placement::clusters::TargetCluster;
+use crate::placement::evaluation::{ClusterSearch, FeasibleCluster, InfeasibleCluster, ReservedNodes, why_infeasible};
 use crate::placement::free_capacity::Generation;
+use crate::placement::requirements::data_step;
+use crate::state::reasons::Obstacle;
 
 /// The most classes that are kept: each has an evaluation of every cluster.
 const MAX_CLASSES: usize = 256;
 
-/// The inputs of an evaluation, apart from the gang.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct ClassKey {
-    pub(super) class: ClassId,
-    pub(super) access: ReservationAccess,
-}
-
 /// The evaluations of all classes.
 #[derive(Default)]
-pub(super) struct EvaluationCache {
-    classes: BTreeMap<ClassKey, ClassEvaluations>,
-}
+pub(super) struct EvaluationCache<'a>(BTreeMap<(ClassId, ReservationAccess), Evaluations<'a>>);
 
-/// The evaluations of one class.
-#[derive(Default)]
-pub(super) struct ClassEvaluations {
+/// The evaluations of all clusters for one gang.
+pub(super) struct Evaluations<'a> {
+    /// `None` if the workload avoids nodes: it sees other capacity than its equivalents.
+    class: Option<ClassId>,
+    access: ReservationAccess,
     gang: Vec<GroupNeed>,
-    placement: PlacementSpec,
-    data: Vec<DataNeed>,
+    spec: &'a WorkloadSpec,
     /// By the cluster's index among the targets.
-    clusters: Vec<Option<(Generation, Evaluation)>>,
+    clusters: Vec<ClusterEvaluation>,
 }
 
-impl EvaluationCache {
-    /// Returns the evaluations of a class for a gang with these models.
-    pub(super) fn of_class(&mut self, key: ClassKey, spec: &WorkloadSpec, gang: &[GroupNeed]) -> &mut ClassEvaluations {
-        if self.classes.len() >= MAX_CLASSES && !self.classes.contains_key(&key) {
-            self.classes.clear();
+struct ClusterEvaluation {
+    /// `None` if the workload's companion is in another cluster.
+    search: Option<ClusterSearch>,
+    /// The free capacity to which the results apply.
+    generation: Option<Generation>,
+    found: Option<FeasibleCluster>,
+    obstacle: Option<Box<InfeasibleCluster>>,
+}
+
+impl<'a> EvaluationCache<'a> {
+    /// Keeps evaluations for the next equivalent workload.
+    pub(super) fn keep(&mut self, evaluations: Evaluations<'a>) {
+        let Some(class) = evaluations.class else { return };
+        if self.0.len() >= MAX_CLASSES {
+            self.0.clear();
         }
-        let class = self.classes.entry(key).or_default();
-        // The quota may allow other models by now, and equivalent workloads may prefer different
-        // places.
-        if class.gang != gang || class.placement != spec.placement || class.data != spec.data {
-            let (placement, data) = (spec.placement.clone(), spec.data.clone());
-            *class = ClassEvaluations { gang: gang.to_vec(), placement, data, clusters: vec![] };
-        }
-        class
+        self.0.insert((class, evaluations.access.clone()), evaluations);
     }
 }
 
-impl ClassEvaluations {
-    /// Returns the evaluation of a cluster if its free capacity is still the same.
-    pub(super) fn get(&self, index: usize, generation: Generation) -> Option<&Evaluation> {
-        let (of, evaluation) = self.clusters.get(index)?.as_ref()?;
-        (*of == generation).then_some(evaluation)
+impl Evaluations<'_> {
+    /// Returns the feasible clusters, by name.
+    pub(super) fn feasible(&self) -> impl Iterator<Item = &FeasibleCluster> {
+        self.clusters.iter().filter_map(|cluster| cluster.found.as_ref())
     }
 
-    pub(super) fn insert(&mut self, index: usize, generation: Generation, evaluation: Evaluation) {
-        if self.clusters.len() <= index {
-            self.clusters.resize_with(index + 1, || None);
+    /// Returns the number of all clusters.
+    pub(super) fn len(&self) -> usize {
+        self.clusters.len()
+    }
+}
+
+impl<'a> SchedulingPass<'a> {
+    /// Searches every cluster for a gang that may use these reserved nodes.
+    pub(super) fn evaluate_clusters(
+        &mut self,
+        request: &PlacementRequest<'a>,
+        gang: &[GroupNeed],
+        access: &ReservationAccess,
+    ) -> Evaluations<'a> {
+        let mut evaluations = self.earlier_evaluations(request, gang, access);
+        for (target, cluster) in self.placer.targets.values_mut().zip(&mut evaluations.clusters) {
+            let generation = Some(target.free_capacity.generation());
+            let mut search =
+                || cluster.search.as_ref()?.run(target, &self.placer.waste_model, &request.requirements, gang, access);
+            if cluster.generation == generation {
+                debug_assert_eq!(cluster.found, search(), "a cached evaluation still holds");
+            } else {
+                (cluster.found, cluster.obstacle, cluster.generation) = (search(), None, generation);
+            }
         }
-        self.clusters[index] = Some((generation, evaluation));
+        evaluations
+    }
+
+    /// Takes the evaluations of an equivalent workload out of the cache, or prepares new ones.
+    fn earlier_evaluations(
+        &mut self,
+        request: &PlacementRequest<'a>,
+        gang: &[GroupNeed],
+        access: &ReservationAccess,
+    ) -> Evaluations<'a> {
+        let (class, spec) = (request.avoids.is_empty().then(|| ClassId::of(request.class)), request.requirements.spec);
+        let known = class.and_then(|class| self.evaluations.0.remove(&(class, access.clone())));
+        // The quota may allow other models by now, and equivalent workloads may prefer different places.
+        let applies = |known: &Evaluations<'_>| {
+            known.gang == gang && known.spec.placement == spec.placement && known.spec.data == spec.data
+        };
+        known.filter(applies).unwrap_or_else(|| {
+            let clusters = self.placer.targets.iter().map(|(name, target)| {
+                let is_allowed = request.companion.as_ref().is_none_or(|(_, cluster)| cluster == name);
+                let search =
+                    is_allowed.then(|| ClusterSearch::new(target, &request.requirements, request.framework, gang));
+                ClusterEvaluation { search, generation: None, found: None, obstacle: None }
+            });
+            Evaluations { class, access: access.clone(), gang: gang.to_vec(), spec, clusters: clusters.collect() }
+        })
+    }
+
+    /// Returns the infeasible clusters with their obstacles. If there are more than `most`, it returns
+    /// those that the workload would prefer for their data and region.
+    pub(super) fn infeasible_clusters(
+        &mut self,
+        request: &PlacementRequest<'a>,
+        evaluations: &mut Evaluations<'a>,
+        most: usize,
+    ) -> Vec<InfeasibleCluster> {
+        if most == 0 {
+            return vec![];
+        }
+        let Evaluations { access, gang, spec, clusters, .. } = evaluations;
+        let mut indices: Vec<usize> = (0..clusters.len()).filter(|index| clusters[*index].found.is_none()).collect();
+        if indices.len() > most {
+            indices.sort_by_cached_key(|index| {
+                let info = &self.placer.targets.at(*index).cluster.info;
+                let (regions, region) = (&spec.placement.regions, Some(&info.region));
+                let is_excluded = clusters[*index].search.is_none() || !regions.allow(region);
+                (is_excluded, data_step(request.requirements.remote_data(info)), regions.rank(region))
+            });
+            indices.truncate(most);
+        }
+        let obstacle = |target: &TargetCluster<'_>| self.reservations.obstacle(target, access);
+        let reserved = ReservedNodes { usable: &*access, obstacle: &obstacle };
+        let explain = |index: usize| {
+            let target = self.placer.targets.at_mut(index);
+            let name = &target.cluster.info.name;
+            if let Some((workload, cluster)) = request.companion.clone().filter(|(_, cluster)| cluster != name) {
+                let obstacle = Obstacle::ElsewhereThan { workload, cluster };
+                return InfeasibleCluster { cluster: name.clone(), obstacle, may_fit_later: false };
+            }
+            let mut why =
+                || Box::new(why_infeasible(target, &request.requirements, request.framework, gang, &reserved));
+            let known = &mut clusters[index].obstacle;
+            debug_assert!(known.as_ref().is_none_or(|known| *known == why()), "a cached obstacle still holds");
+            InfeasibleCluster::clone(known.get_or_insert_with(why))
+        };
+        indices.into_iter().map(explain).collect()
     }
 }

@@ -66,6 +66,7 @@ use std::rc::Rc;
 use protocol::control::GroupPlacement;
 use protocol::ids::{ClusterName, PoolName, Uid, UnixMs};
 use protocol::pool::Amounts;
+use protocol::sku::Sku;
 
 use crate::capacity::Capacity;
 use crate::commands::Preemption;
@@ -96,7 +97,9 @@ pub(crate) struct SchedulingPass<'a> {
     /// The pool and position of the workload of the last step.
     last: Option<(&'a PoolName, QueuePosition)>,
     reservations: ActiveReservations<'a>,
-    evaluations: EvaluationCache,
+    evaluations: EvaluationCache<'a>,
+    /// The fleet's whole GPU models; computed on first use.
+    models: OnceCell<Vec<Sku>>,
     /// Why workloads can't be placed in this pass. Equivalent workloads fail for the same reason,
     /// because capacity and quota shrink during a pass. If a reservation is released, the next plan
     /// sees its nodes.
@@ -162,6 +165,7 @@ impl<'a> SchedulingPass<'a> {
             last: None,
             reservations,
             evaluations: EvaluationCache::default(),
+            models: OnceCell::new(),
             unschedulable: BTreeMap::new(),
             skips_failed_classes: false,
             placed: BTreeSet::new(),
@@ -232,7 +236,7 @@ impl<'a> SchedulingPass<'a> {
 
     /// Returns what the next plan can reuse.
     pub(crate) fn into_cache(self) -> PlanCache {
-        self.placer.targets.into_cache()
+        self.placer.into_cache()
     }
 
     /// Returns the queue position of the workload of the last step.

@@ -46,10 +46,11 @@ impl<'a> SchedulingPass<'a> {
         }
         let (mut gang, mut denied) = (gang.clone(), vec![]);
         for group in gang.iter_mut().filter(|group| group.each.gpu_milli > 0 && group.skus.len() != 1) {
-            let accepted = if group.skus.is_empty() { self.fleet_models() } else { group.skus.clone() };
+            let accepted =
+                if group.skus.is_empty() { self.models.get_or_init(|| self.fleet_models()) } else { &group.skus };
             let gpu_milli = group.each.times(u64::from(group.count)).gpu_milli;
             let (mut allowed, mut denied_to_group) = (vec![], vec![]);
-            for sku in &accepted {
+            for sku in accepted {
                 let mut more = Amounts::default();
                 more.add(Resource::Model(sku.clone()), gpu_milli);
                 match ledger.over_entitlement(pool, &more, admission) {

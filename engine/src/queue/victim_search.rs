@@ -10,10 +10,10 @@ use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use protocol::control::GroupPlacement;
-use protocol::ids::{NodeName, Uid};
+use protocol::ids::Uid;
 use protocol::placement::{add, members, take};
 use protocol::resources::Resources;
 
@@ -23,6 +23,7 @@ use super::victims::{PreemptionCost, VictimCandidate, VictimSet, assignments};
 use crate::placement::clusters::{ModelOrder, TargetCluster};
 use crate::placement::fit::{BestFit, packing_order};
 use crate::placement::free_resources::FreeResources;
+use crate::placement::plan_cache::NodeRows;
 use crate::quota::reclaim::{Preemptor, ReclaimRights};
 use crate::state::{State, Workload};
 
@@ -108,7 +109,7 @@ struct GrowingSelection {
 struct VictimSearch<'s, 'c, 'a> {
     query: VictimQuery<'s, 'a>,
     candidates: &'s [&'c VictimCandidate<'a>],
-    rows: Rc<BTreeMap<&'a NodeName, u32>>,
+    rows: Arc<NodeRows>,
 }
 
 impl<'a> VictimQuery<'_, 'a> {

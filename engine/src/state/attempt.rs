@@ -1,5 +1,7 @@
 //! An attempt: one try of a workload in one cluster.
 
+use std::sync::Arc;
+
 use protocol::control::{AttemptState, GroupPlacement, StopCause};
 use protocol::ids::{AttemptNumber, ClusterName, CommandNumber, Incarnation, Uid, UnixMs};
 use record::Record;
@@ -22,7 +24,7 @@ pub struct Attempt {
     /// Its members and their nodes, as last ordered.
     pub placement: Vec<GroupPlacement>,
     /// Why it was placed there.
-    pub decision: Decision,
+    pub decision: Arc<Decision>,
     /// The incarnation of the cluster's agent that has it. Another incarnation knows nothing of it:
     /// it gets neither its launch nor its stop, and its silence proves nothing.
     #[serde(skip)]
@@ -66,7 +68,7 @@ impl Attempt {
             number,
             cluster,
             placement,
-            decision,
+            decision: Arc::new(decision),
             incarnation,
             launch,
             stop: None,

@@ -79,6 +79,22 @@ impl DemandMix {
         self.requests.iter().map(|(request, members)| (request, *members))
     }
 
+    /// Returns how many members would have to be added or removed to get the other mix.
+    pub(crate) fn distance(&self, other: &Self) -> u64 {
+        let in_both = self.requests().filter_map(|(request, members)| Some(members.min(*other.requests.get(request)?)));
+        let in_both = in_both.fold(0, u64::saturating_add);
+        self.members.saturating_sub(in_both).saturating_add(other.members.saturating_sub(in_both))
+    }
+
+    /// Returns true if this mix is large, and 99% of it have the same proportions in the other.
+    pub(crate) fn has_settled_like(&self, other: &Self) -> bool {
+        const LARGE: u64 = 50_000;
+        let millionths = |members: u64, of: &Self| u128::from(members) * 1_000_000 / u128::from(of.members.max(1));
+        let in_both =
+            |(request, members)| Some(millionths(members, self).min(millionths(*other.requests.get(request)?, other)));
+        self.members >= LARGE && self.requests().filter_map(in_both).sum::<u128>() >= 990_000
+    }
+
     /// Returns the number of all members.
     pub(crate) fn members(&self) -> u64 {
         self.members

@@ -15,6 +15,7 @@ use protocol::sku::Sku;
 use protocol::workload::{Framework, Spread};
 use record::Record;
 use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
 
 use crate::lifecycle::Phase;
 use crate::state::{Avoided, UnmetDependency, Workload};
@@ -26,7 +27,7 @@ pub use text::state_text;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, Record)]
 #[serde(rename_all = "camelCase")]
 pub struct Decision {
-    /// All clusters that were evaluated: the chosen one first, then the other feasible ones by
+    /// The clusters that were evaluated: the chosen one first, then the other feasible ones by
     /// score, then the infeasible ones.
     pub candidates: Vec<Candidate>,
     /// The number of the chosen cluster's capacity frame on which the decision is based.
@@ -42,6 +43,19 @@ pub struct Decision {
     /// Set if an attempt failed there recently, and no other place could ever hold the gang.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub despite: Option<Avoided>,
+    /// The clusters that `candidates` leaves out, in a fleet of many.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[n(6, default, level = 2)]
+    pub omitted: Option<OmittedClusters>,
+}
+
+/// The numbers of clusters that were evaluated for a decision, and that it does not name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Record)]
+pub struct OmittedClusters {
+    /// Those with a worse score than all that it names.
+    pub feasible: u32,
+    /// Those with an obstacle.
+    pub infeasible: u32,
 }
 
 /// A workload that has a reservation and could not start yet.
@@ -77,11 +91,11 @@ pub struct Candidate {
 #[serde(rename_all = "camelCase")]
 pub struct ScoreTerm {
     /// The criterion, such as `region` or `cost`.
-    pub name: String,
+    pub name: SmolStr,
     /// The value; lower is better.
     pub value: i64,
     /// Its unit, such as `milli/h`; empty if it is only a rank.
-    pub unit: String,
+    pub unit: SmolStr,
 }
 
 /// The first condition that makes a cluster infeasible for a gang.

@@ -458,6 +458,9 @@ impl World {
         for candidate in why.decision.iter().flat_map(|d| &d.candidates) {
             writeln!(output, "considered {candidate}").unwrap();
         }
+        if let Some(omitted) = why.decision.as_ref().and_then(|d| d.omitted) {
+            writeln!(output, "{omitted}").unwrap();
+        }
         if let Some(avoided) = why.decision.as_ref().and_then(|d| d.despite) {
             writeln!(output, "an exception, because {avoided}").unwrap();
         }

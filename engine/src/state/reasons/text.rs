@@ -204,6 +204,12 @@ impl fmt::Display for Candidate {
     }
 }
 
+impl fmt::Display for super::OmittedClusters {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Other clusters: {} feasible with a worse score, {} not feasible.", self.feasible, self.infeasible)
+    }
+}
+
 impl fmt::Display for ScoreTerm {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { name, value, unit } = self;

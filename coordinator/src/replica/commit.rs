@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use engine::commands::{ChangedKeys, Command};
 use engine::state::State;
 use protocol::codec::{decode_record, encode_record};
-use protocol::ids::{LogIndex, Term};
+use protocol::ids::{LogIndex, ReplicaId, Term};
 
 use super::archive::{deleted_between, store_archived};
 use super::fleet_events::{FleetEvent, StateBefore};
@@ -18,11 +18,11 @@ use crate::raft::driver::Committed;
 
 impl Replica {
     /// Handles the next output of Raft. Returns false if there was none.
-    pub(super) fn ready(&mut self, now: Now) -> Result<bool, Fatal> {
-        let Some(ready) = self.driver.ready()? else { return Ok(false) };
-        for (to, message) in ready.messages {
-            self.outputs.push(Output::Peer(to, PeerFrame::Raft(message)));
-        }
+    pub(super) fn ready(&mut self, now: Now, send: &mut dyn FnMut(ReplicaId, PeerFrame)) -> Result<bool, Fatal> {
+        let Some(mut step) = self.driver.begin()? else { return Ok(false) };
+        step.take_early_messages().into_iter().for_each(|(to, message)| send(to, PeerFrame::Raft(message)));
+        let ready = step.persist()?;
+        ready.messages.into_iter().for_each(|(to, message)| send(to, PeerFrame::Raft(message)));
         for (to, message) in ready.copying {
             self.outputs.push(Output::Peer(to, PeerFrame::Copying(message)));
         }

@@ -392,8 +392,21 @@ impl Replica {
 
     /// Lets Raft persist what is due, applies committed entries, and returns what the caller must do.
     pub fn flush(&mut self, now: Now) -> Result<Vec<Output>, Fatal> {
+        let mut all = Vec::new();
+        let later = self.flush_sending(now, &mut |to, frame| all.push(Output::Peer(to, frame)))?;
+        all.extend(later);
+        Ok(all)
+    }
+
+    /// Flushes like [`Self::flush`], but passes Raft's messages to `send` as soon as they may leave: a
+    /// leader's entries before its own sync, and a follower's confirmation before it applies anything.
+    pub fn flush_sending(
+        &mut self,
+        now: Now,
+        send: &mut dyn FnMut(ReplicaId, PeerFrame),
+    ) -> Result<Vec<Output>, Fatal> {
         let now = self.with_log_time(now);
-        while self.ready(now)? {}
+        while self.ready(now, send)? {}
         self.plan_if_due(now);
         self.snapshot_if_due();
         self.status.snapshot = LogIndex(self.driver.store().snapshot_index());

@@ -99,6 +99,8 @@ pub struct PendingProposals {
     /// Proposals that this leader's driver accepted and has not committed yet, by their number in
     /// the driver.
     accepted: BTreeMap<u64, ProposalOrigin>,
+    /// The last of them whose commit followers must hear of at once.
+    last_urgent: u64,
     /// The commands that other replicas have forwarded.
     pub(super) forwarded: RecentForwards,
 }
@@ -125,6 +127,7 @@ impl PendingProposals {
             next: 0,
             waiters: BTreeMap::new(),
             accepted: BTreeMap::new(),
+            last_urgent: 0,
             forwarded: RecentForwards::default(),
         }
     }
@@ -230,6 +233,12 @@ impl Replica {
             AppendError::Overloaded => ProposeError::Overloaded,
             AppendError::TooLarge { bytes, limit } => ProposeError::TooLarge { bytes, limit },
         })?;
+        // Nothing on a follower waits for a submission that the leader itself has received.
+        if id.replica != self.settings.id || !matches!(entry.command, Command::Submit { .. }) {
+            self.proposals.last_urgent = number;
+        }
+        let oldest = self.proposals.accepted.keys().next().unwrap_or(&number);
+        self.driver.announce_commits(*oldest <= self.proposals.last_urgent);
         self.warn_of_storage(now, &entry.command);
         Ok(number)
     }

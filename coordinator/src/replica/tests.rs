@@ -8,6 +8,7 @@ mod events;
 mod forwards;
 mod freshness;
 mod large_state;
+mod latency;
 mod lost_leader;
 mod old_disk;
 mod own_commands;

@@ -143,15 +143,29 @@ impl Core {
             for request in requests.drain(..) {
                 self.request(now, request)?;
             }
-            if !self.replica.is_replicating() {
+            // Under load the other inputs never pause, and would keep a finished plan waiting.
+            while let Ok(result) = self.results.1.try_recv() {
+                self.replica.handle(now, result)?;
+            }
+            // The last batch is answered first, so that its clients go on while the disk syncs the next.
+            if !self.held.is_empty() && !self.replica.is_replicating() && !self.replica.driver().has_proposals() {
+                self.flush(now)?;
+            }
+            // If the leader has entries of its own to write, holding commands back saves no sync.
+            if !self.replica.is_replicating() || self.replica.driver().has_proposals() {
                 for (command, reply) in std::mem::take(&mut self.held) {
                     self.propose(now, command, reply)?;
                 }
             }
-            for output in self.replica.flush(now)? {
-                self.carry_out(now, output);
-            }
+            self.flush(now)?;
         }
+        Ok(())
+    }
+
+    fn flush(&mut self, now: Now) -> Result<(), Fatal> {
+        // Raft repeats messages that were dropped.
+        let outputs = self.replica.flush_sending(now, &mut |to, frame| _ = self.peers.send(to, frame))?;
+        outputs.into_iter().for_each(|output| self.carry_out(now, output));
         Ok(())
     }
 

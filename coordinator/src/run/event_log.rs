@@ -13,8 +13,8 @@ use protocol::ids::ReplicaId;
 
 use crate::replica::{EventListener, FleetEvent};
 
-/// The number of events that can wait to be logged. A plan binds at most 256 workloads.
-const MAX_WAITING: usize = 4096;
+/// The number of events that can wait to be logged.
+const MAX_WAITING: usize = 16 * crate::planner::MAX_BINDINGS;
 /// The number of characters of a text that are logged.
 const MAX_TEXT: usize = 300;
 

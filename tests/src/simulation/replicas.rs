@@ -1,6 +1,6 @@
 //! Coordinator replicas: the real core, driver and log store on a simulated disk. As in production,
 //! inputs that arrive close together are processed in one step, and the outputs of a step are sent
-//! once it is durable.
+//! once it is durable, apart from a leader's entries.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -263,13 +263,19 @@ impl Simulation {
         process.flush_planned = false;
         let (now, level) = (process.machine.clock.now(self.now_us), process.release().level);
         let Some(core) = process.core.as_mut() else { return };
-        match guarded(|| as_release(level, || core.flush(now))) {
+        let mut sent = Vec::new();
+        match guarded(|| as_release(level, || core.flush_sending(now, &mut |to, frame| sent.push((to, frame))))) {
             Ok(Ok(outputs)) => {
                 self.went_on(Process::Replica(replica));
                 self.look_at(replica);
-                self.carry_out_replica(replica, outputs);
+                let sent = sent.into_iter().map(|(to, frame)| Output::Peer(to, frame));
+                self.carry_out_replica(replica, sent.chain(outputs).collect());
             }
-            Ok(Err(fatal)) => self.dies(Process::Replica(replica), fatal.to_string()),
+            Ok(Err(fatal)) => {
+                // Followers may get entries that never reached their leader's disk.
+                sent.into_iter().for_each(|(to, frame)| self.send_peer(replica, to.0 as usize - 1, frame));
+                self.dies(Process::Replica(replica), fatal.to_string());
+            }
             Err(panic) => self.dies(Process::Replica(replica), panic),
         }
     }

@@ -228,6 +228,17 @@ impl Driver {
         Ok(())
     }
 
+    /// Returns true if the next step appends entries.
+    pub fn has_proposals(&self) -> bool {
+        !self.proposals.is_empty()
+    }
+
+    /// Sets whether followers are told of commits at once. Otherwise they learn of them with the next
+    /// entries, heartbeat or read, which halves the messages for each entry.
+    pub fn announce_commits(&mut self, at_once: bool) {
+        self.node.skip_bcast_commit(!at_once);
+    }
+
     /// Passes the waiting proposals to Raft.
     fn pass_proposals(&mut self) {
         if self.proposals.is_empty() {

@@ -28,6 +28,8 @@ fn a_replica_on_an_older_copy_of_its_disk_does_not_vote_before_it_has_everything
     three.cut_off = [3].into();
     three.handle(1, Input::Propose(RequestId(1), command("kept", 0)));
     three.settle();
+    // The next heartbeat tells the follower of the commit.
+    three.pass(2);
     assert!(three.answers.iter().all(|(.., answer)| answer.is_ok()) && three.answers.len() == 1);
     assert_eq!(three.with_workloads(1), [1, 2], "the third replica has not received it");
 
@@ -46,5 +48,6 @@ fn a_replica_on_an_older_copy_of_its_disk_does_not_vote_before_it_has_everything
     three.pass(100);
     three.handle(2, Input::Propose(RequestId(2), command("more", 0)));
     three.settle();
+    three.pass(2);
     assert_eq!(three.with_workloads(2).len(), 2);
 }

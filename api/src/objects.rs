@@ -2,6 +2,7 @@
 //! ([`WorkloadCopy`]) on the core's thread; the conversion runs elsewhere.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use engine::lifecycle::Phase;
 use engine::reasons::Waiting;
@@ -30,31 +31,31 @@ const MAX_NAMED: usize = 8;
 #[derive(Debug, Clone)]
 pub struct WorkloadCopy {
     /// The workload.
-    pub workload: Workload,
+    pub workload: Arc<Workload>,
     /// The region of the cluster of its last attempt.
     pub region: Option<Region>,
     /// Its position in the queue, if the last plan has it.
     pub queue_position: Option<u64>,
-    /// A sentence that explains its phase.
-    pub message: String,
+    /// Why it is queued, if the last plan has it.
+    reason: Option<String>,
 }
 
 impl WorkloadCopy {
     /// Copies a workload.
-    pub fn of(view: &View<'_>, workload: &Workload, waiting: &BTreeMap<Uid, Waiting>) -> Self {
+    pub fn of(view: &View<'_>, workload: &Arc<Workload>, waiting: &BTreeMap<Uid, Waiting>) -> Self {
         let waiting = waiting.get(&workload.uid).filter(|_| workload.phase == Phase::Queued);
         let cluster = workload.attempts.last().and_then(|a| view.state.clusters.get(&a.cluster));
         Self {
             workload: workload.clone(),
             region: cluster.map(|c| c.info.region.clone()),
             queue_position: waiting.map(|w| w.place),
-            message: words::message(workload, waiting),
+            reason: waiting.map(|waiting| words::message(workload, Some(waiting))),
         }
     }
 
     /// Completes a workload that was loaded from the archive.
     pub fn archived(workload: Workload, region: Option<Region>) -> Self {
-        Self { message: words::message(&workload, None), workload, region, queue_position: None }
+        Self { reason: None, workload: Arc::new(workload), region, queue_position: None }
     }
 
     /// Returns the workload as an object of the API.
@@ -77,7 +78,7 @@ impl WorkloadCopy {
         let workload = &self.workload;
         WorkloadStatus {
             phase: workload.phase.to_string(),
-            message: self.message.clone(),
+            message: self.reason.clone().unwrap_or_else(|| words::message(workload, None)),
             // A committed workload always has exactly one framework.
             framework: workload.spec.framework().unwrap_or(Framework::Batch),
             pool: workload.pool.clone(),

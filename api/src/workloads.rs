@@ -191,7 +191,7 @@ pub(super) fn warning_headers(warnings: &[String]) -> HeaderMap {
         let plain: String = warning
             .chars()
             .map(|c| if c.is_ascii_graphic() || c == ' ' { c } else { '?' })
-            .flat_map(|c| if matches!(c, '"' | '\\') { vec!['\\', c] } else { vec![c] })
+            .flat_map(|c| matches!(c, '"' | '\\').then_some('\\').into_iter().chain([c]))
             .collect();
         if let Ok(value) = HeaderValue::from_str(&format!("299 - \"{plain}\"")) {
             headers.append(HeaderName::from_static("warning"), value);

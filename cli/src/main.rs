@@ -37,6 +37,9 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 use args::{Cli, Command};
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     let cli = Cli::from_command_line();
     // The guard forks processes, so it must run before there is any other thread.

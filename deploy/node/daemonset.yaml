@@ -52,6 +52,9 @@ spec:
             - --node-name=$(NODE_NAME)
             - --pod-resources=/pod-resources/kubelet.sock
           env:
+            # Where huge pages are always on, the allocator would round its small heaps up to 2 MiB each.
+            - name: MIMALLOC_ALLOW_THP
+              value: "0"
             - name: CLUSTER
               valueFrom:
                 configMapKeyRef:

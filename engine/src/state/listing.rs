@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
+use std::sync::Arc;
 
 use imbl::OrdMap;
 use protocol::ids::{ClusterName, LogIndex, Namespace, Uid, WorkloadKey, WorkloadName};
@@ -73,7 +74,7 @@ impl Counts {
 #[derive(Debug, Clone, Copy)]
 pub enum WorkloadRecord<'a> {
     /// The complete workload.
-    InMemory(&'a Workload),
+    InMemory(&'a Arc<Workload>),
     /// Its name and a summary. The complete workload is on the replicas' disks.
     Archived(&'a WorkloadKey, &'a Archived),
 }
@@ -126,7 +127,7 @@ pub type WorkloadRecords<'a> = Box<dyn Iterator<Item = WorkloadRecord<'a>> + 'a>
 impl State {
     /// Returns the workload with this name, archived or not.
     pub fn find(&self, key: &WorkloadKey) -> Option<WorkloadRecord<'_>> {
-        if let Some(workload) = self.workload(key) {
+        if let Some(workload) = self.workloads.get(key) {
             return Some(WorkloadRecord::InMemory(workload));
         }
         let (key, archived) = self.archive.all().get_key_value(key)?;

@@ -111,6 +111,8 @@ impl Workload {
     /// Adds an attempt. The oldest ones make room.
     pub(crate) fn begin(&mut self, attempt: Attempt) {
         self.not_before = None;
+        // Most workloads have one attempt, and a vector would make room for four.
+        self.attempts.reserve_exact(1);
         self.attempts.push(attempt);
         let extra = self.attempts.len().saturating_sub(KEPT_ATTEMPTS);
         self.attempts.drain(..extra);
@@ -132,6 +134,7 @@ impl Workload {
         if self.timeline.len() >= KEPT_TIMELINE_ENTRIES {
             self.timeline.remove(1);
         }
+        self.timeline.reserve_exact(1);
         self.timeline.push(TimelineEntry { at: now, phase: self.phase, what });
     }
 }

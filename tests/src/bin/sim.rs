@@ -113,6 +113,9 @@ fn seeds(text: &str) -> Result<Range<u64>, String> {
     Ok(first..end)
 }
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     let arguments = match Arguments::try_parse() {
         Ok(arguments) => arguments,

@@ -8,12 +8,13 @@ use axum::extract::rejection::BytesRejection;
 use axum::extract::{FromRequest, Request};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use protocol::api::MAX_LIST_BYTES;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::errors::ApiError;
 
-/// The maximum size of a request body, in bytes.
+/// The maximum size of a request body, in bytes, unless it is a list of workloads.
 pub const MAX_BODY: usize = 1024 * 1024;
 
 /// The size of a typical response to a submission, in bytes.
@@ -78,7 +79,32 @@ impl RequestBody {
     /// # Errors
     /// The body is invalid. The message names the position and the field.
     pub fn parse<T: DeserializeOwned>(self) -> Result<T, ApiError> {
-        parse(self.format?, &self.bytes.map_err(read_error)?)
+        parse(self.format.clone()?, self.up_to(MAX_BODY)?)
+    }
+
+    /// Parses a body that may be as large as a list of workloads.
+    ///
+    /// # Errors
+    /// The body is invalid. The message names the position and the field.
+    pub fn parse_list<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
+        parse(self.format.clone()?, self.up_to(MAX_LIST_BYTES)?)
+    }
+
+    /// Returns false if the body certainly is no list, without parsing it.
+    pub fn may_be_list(&self) -> bool {
+        self.bytes.as_ref().is_ok_and(|bytes| std::str::from_utf8(bytes).is_ok_and(|text| text.contains("List")))
+    }
+
+    fn up_to(&self, limit: usize) -> Result<&[u8], ApiError> {
+        match &self.bytes {
+            Ok(bytes) if bytes.len() <= limit => Ok(bytes),
+            Err(e) if e.status() != StatusCode::PAYLOAD_TOO_LARGE => {
+                Err(ApiError::Malformed(format!("the body could not be read: {}", e.body_text())))
+            }
+            _ => Err(ApiError::TooLarge(format!(
+                "the body is larger than {MAX_BODY} bytes, or {MAX_LIST_BYTES} for a list of workloads: send less at once"
+            ))),
+        }
     }
 
     /// Parses the body, or returns the default if it is empty.
@@ -86,16 +112,8 @@ impl RequestBody {
     /// # Errors
     /// The body is invalid. The message names the position and the field.
     pub fn parse_or_default<T: DeserializeOwned + Default>(self) -> Result<T, ApiError> {
-        let bytes = self.bytes.map_err(read_error)?;
-        if bytes.trim_ascii().is_empty() { Ok(T::default()) } else { parse(self.format?, &bytes) }
+        if self.up_to(MAX_BODY)?.trim_ascii().is_empty() { Ok(T::default()) } else { self.parse() }
     }
-}
-
-fn read_error(e: BytesRejection) -> ApiError {
-    if e.status() == StatusCode::PAYLOAD_TOO_LARGE {
-        return ApiError::TooLarge(format!("the body is larger than {MAX_BODY} bytes"));
-    }
-    ApiError::Malformed(format!("the body could not be read: {}", e.body_text()))
 }
 
 fn parse<T: DeserializeOwned>(format: BodyFormat, body: &[u8]) -> Result<T, ApiError> {
@@ -122,7 +140,10 @@ fn yaml<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     let text = std::str::from_utf8(body)
         .map_err(|e| ApiError::Malformed(format!("YAML: invalid UTF-8 at byte {}", e.valid_up_to())))?;
     let mut field = String::new();
-    let parsed = serde_saphyr::with_deserializer_from_str(text, |reader| {
+    // The parser's own limits are too low for long lists. Only aliases make more nodes than half the bytes.
+    let nodes = (text.len() / 2).max(250_000);
+    let options = serde_saphyr::options! { budget: serde_saphyr::budget! { max_nodes: nodes, max_events: 4 * nodes } };
+    let parsed = serde_saphyr::with_deserializer_from_str_with_options(text, options, |reader| {
         serde_path_to_error::deserialize(reader).map_err(|e| {
             field = field_prefix(e.path());
             e.into_inner()

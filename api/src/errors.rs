@@ -55,6 +55,14 @@ pub enum ApiError {
         /// All errors of the specification, each with its field.
         faults: Vec<SpecError>,
     },
+    /// A workload of an atomic list was rejected.
+    #[error("items[{index}]: {cause}; nothing of the list was submitted")]
+    InList {
+        /// Its position in the list, from 0.
+        index: usize,
+        /// The error that it would have got alone.
+        cause: Box<ApiError>,
+    },
     /// Too many requests are being handled.
     #[error("{0}")]
     Overloaded(String),
@@ -67,6 +75,7 @@ impl ApiError {
     /// Returns the HTTP status code and the reason in Kubernetes' terms.
     pub fn code(&self) -> (StatusCode, &'static str) {
         match self {
+            ApiError::InList { cause, .. } => cause.code(),
             ApiError::Malformed(_) => (StatusCode::BAD_REQUEST, "BadRequest"),
             ApiError::Forbidden(_) => (StatusCode::FORBIDDEN, "Forbidden"),
             ApiError::NotFound(_) => (StatusCode::NOT_FOUND, "NotFound"),
@@ -85,6 +94,11 @@ impl ApiError {
     /// Adds the name of the object that a command was about. Errors of the replicated state don't
     /// have it.
     pub fn about(mut self, command: &Command) -> Self {
+        if let ApiError::InList { index, cause } = &mut self
+            && let (ApiError::Invalid { name, .. }, Some((key, ..))) = (&mut **cause, command.submissions().nth(*index))
+        {
+            *name = key.to_string();
+        }
         if let ApiError::Invalid { kind, name, .. } = &mut self {
             match command {
                 Command::Submit { key, .. } => *name = key.to_string(),
@@ -95,6 +109,11 @@ impl ApiError {
             }
         }
         self
+    }
+
+    /// Returns the error of an atomic list with this error in one workload.
+    pub fn in_list(self, index: usize) -> Self {
+        ApiError::InList { index, cause: Box::new(self) }
     }
 
     /// Returns the error as a `Status` object.
@@ -113,6 +132,7 @@ impl ApiError {
     /// Returns the `Status` object with the details that Kubernetes puts there.
     fn body(&self) -> StatusBody {
         let details = match self {
+            ApiError::InList { cause, .. } => cause.body().details,
             ApiError::Invalid { kind, name, faults } => Some(Details {
                 kind,
                 name: name.clone(),
@@ -189,6 +209,7 @@ impl From<Refusal> for ApiError {
     fn from(refusal: Refusal) -> Self {
         let text = refusal.to_string();
         match refusal {
+            Refusal::InList { index, cause } => ApiError::from(*cause).in_list(index),
             Refusal::NameTaken { .. } | Refusal::Exists { .. } => ApiError::AlreadyExists(text),
             Refusal::Pool(fault) => match *fault {
                 PoolError::NoPool { .. } | PoolError::NoRule { .. } => ApiError::NotFound(text),

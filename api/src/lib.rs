@@ -9,6 +9,7 @@ pub mod archive;
 mod aside;
 pub mod backup;
 pub mod body;
+mod bulk;
 pub mod capacity;
 pub mod clusters;
 pub mod config;
@@ -223,7 +224,7 @@ fn routes(api: Api) -> Router {
 fn resources() -> Router<Api> {
     let path = |rest: &str| format!("{ROOT}{rest}");
     Router::new()
-        .route(&path("/workloads"), get(listing::list_all))
+        .route(&path("/workloads"), get(listing::list_all).post(bulk::create))
         .route(&path("/namespaces/{namespace}/workloads"), get(listing::list).post(workloads::create))
         .route(&path("/namespaces/{namespace}/workloads/{name}"), get(workloads::get).delete(workloads::delete))
         .route(&path("/namespaces/{namespace}/workloads/{name}/cancel"), post(workloads::cancel))
@@ -287,7 +288,8 @@ pub fn serve_beside(running: &Running, listeners: Listeners) -> std::io::Result<
 /// the upload of the body. Responses that have begun may go on. This is a single layer because each
 /// layer costs every request a copy of the service and a heap allocation.
 async fn wrap_request(State(api): State<Api>, mut request: Request, next: Next) -> Response {
-    DefaultBodyLimit::max(body::MAX_BODY).apply(&mut request);
+    let takes_lists = request.uri().path().ends_with("/workloads");
+    DefaultBodyLimit::max(if takes_lists { protocol::api::MAX_LIST_BYTES } else { body::MAX_BODY }).apply(&mut request);
     let counted = metrics::RequestTimer::begin(&request);
     let limit = api.settings().timeout * 2;
     let response = match origin::check(&request, &api.settings().allowed_hosts) {

@@ -27,6 +27,9 @@ use coordinator::handle::{Change, Consistency, DeletedWorkload, Handle, View};
 /// serve a read for each.
 const BATCH: Duration = Duration::from_millis(5);
 
+/// The most events by which the buffer grows for lists of submissions.
+const MAX_EXTRA: usize = 4 * protocol::api::MAX_LIST_ITEMS;
+
 /// A change of a workload.
 #[derive(Debug)]
 enum EventKind {
@@ -98,6 +101,8 @@ struct EventBuffer {
     /// All events up to this version are known.
     head: LogIndex,
     events: VecDeque<Arc<WorkloadEvent>>,
+    /// By how many events it may exceed its limit, since lists were submitted.
+    extra: usize,
 }
 
 impl Ring {
@@ -145,17 +150,25 @@ impl Ring {
     fn publish(&self, update: Update) {
         let mut buffer = self.buffer.lock().unwrap_or_else(PoisonError::into_inner);
         match update {
-            Update::Begin(at) => *buffer = EventBuffer { floor: at, head: at, events: VecDeque::new() },
+            Update::Begin(at) => *buffer = EventBuffer { floor: at, head: at, ..EventBuffer::default() },
             Update::Batch(events, head) => {
+                // A list of submissions can have more events than the limit, and must not end all watches.
+                if events.len() > self.limit / 2 && events.windows(2).any(are_of_one_list) {
+                    buffer.extra = buffer.extra.max(4 * events.len()).min(MAX_EXTRA);
+                }
                 buffer.events.extend(events.into_iter().map(Arc::new));
                 buffer.head = buffer.head.max(head);
-                while buffer.events.len() > self.limit {
+                while buffer.events.len() > self.limit + buffer.extra {
                     buffer.drop_oldest();
                 }
             }
         }
         self.head.send_replace(Some(buffer.head));
     }
+}
+
+fn are_of_one_list(events: &[WorkloadEvent]) -> bool {
+    events.iter().all(|event| matches!(event.kind, EventKind::Added(_)) && event.position == events[0].position)
 }
 
 impl EventBuffer {

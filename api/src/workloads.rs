@@ -1,4 +1,4 @@
-//! Single workloads: submit, get, cancel and delete. Lists are in `listing`.
+//! Single workloads: submit, get, cancel and delete. Lists are in `listing` and `bulk`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use super::archive::FoundWorkload;
 use super::body::{JsonResponse, RequestBody};
+use super::bulk::{self, Submitted};
 use super::dry_run::{Deletion, DryRun};
 use super::errors::ApiError;
 use super::objects::WorkloadCopy;
@@ -67,20 +68,21 @@ pub async fn look_up(api: &Api, key: WorkloadKey, consistency: Consistency) -> R
 pub async fn create(
     State(api): State<Api>,
     Path(namespace): Path<String>,
+    Query(params): Query<Params>,
     dry_run: DryRun,
     body: RequestBody,
 ) -> Result<Response, ApiError> {
+    let body = match bulk::parse_if_list(&api, body).await? {
+        Submitted::List(list) => {
+            return Box::pin(bulk::submit_list(&api, Some(Namespace::new(namespace)?), &params, dry_run, list)).await;
+        }
+        Submitted::Single(body) => body,
+    };
     // Parsing consumes the body. It is part of the connection's buffer, which is then free for the
     // next request.
     let mut object: WorkloadObject = body.parse()?;
     let key = check_head(&object, Namespace::new(namespace)?)?;
-    let mut faults = object.spec.problems();
-    faults.extend(issuer::token_problem(&api, &object.spec));
-    faults.extend(namespace_problem(&key.namespace));
-    if !faults.is_empty() {
-        return Err(ApiError::Invalid { kind: "Workload", name: key.to_string(), faults });
-    }
-    let uid = object.metadata.uid.unwrap_or_else(|| Uid(uuid::Uuid::now_v7().as_u128()));
+    let uid = check_spec(&api, &key, &object)?;
     // The specification is moved into the command, so that it is copied only once.
     let spec = Box::new(std::mem::take(&mut object.spec));
     let command = Command::Submit { key: key.clone(), uid, spec };
@@ -127,6 +129,17 @@ pub async fn create(
     Ok((code, warning_headers(&warnings), JsonResponse(&shown)).into_response())
 }
 
+/// Checks the specification of a workload, and returns its UID: the one that it has, or a new one.
+pub(super) fn check_spec(api: &Api, key: &WorkloadKey, object: &WorkloadObject) -> Result<Uid, ApiError> {
+    let mut faults = object.spec.problems();
+    faults.extend(issuer::token_problem(api, &object.spec));
+    faults.extend(namespace_problem(&key.namespace));
+    if !faults.is_empty() {
+        return Err(ApiError::Invalid { kind: "Workload", name: key.to_string(), faults });
+    }
+    Ok(object.metadata.uid.unwrap_or_else(|| Uid(uuid::Uuid::now_v7().as_u128())))
+}
+
 fn namespace_problem(namespace: &Namespace) -> Option<SpecError> {
     namespace.is_of_control_plane().then(|| SpecError {
         field: "metadata.namespace".into(),
@@ -146,7 +159,7 @@ async fn name_taken(api: &Api, key: &WorkloadKey, text: String) -> ApiError {
 }
 
 /// Checks everything of an object except its specification, and returns its key.
-fn check_head(object: &WorkloadObject, namespace: Namespace) -> Result<WorkloadKey, ApiError> {
+pub(super) fn check_head(object: &WorkloadObject, namespace: Namespace) -> Result<WorkloadKey, ApiError> {
     if object.api_version != API_VERSION {
         return Err(ApiError::Malformed(format!("apiVersion is {:?}: write {API_VERSION}", object.api_version)));
     }
@@ -280,7 +293,7 @@ pub async fn submit<T: Send + 'static>(
         let waited = || words::span(u64::try_from(limit.as_millis()).unwrap_or(u64::MAX));
         let can_repeat = match &result {
             Err(ProposeError::Lost) => true,
-            Err(ProposeError::Unconfirmed) => matches!(command, Command::Submit { .. }),
+            Err(ProposeError::Unconfirmed) => command.is_submission(),
             _ => false,
         };
         match result {
@@ -293,9 +306,9 @@ pub async fn submit<T: Send + 'static>(
                 return Err(ApiError::Unavailable(text));
             }
             Err(ProposeError::Unconfirmed) => {
-                let remedy = match command {
-                    Command::Submit { .. } => ", and it is safe to send it again with the same uid",
-                    _ => ": look whether it did before you send it again",
+                let remedy = match command.is_submission() {
+                    true => ", and it is safe to send it again with the same uid",
+                    false => ": look whether it did before you send it again",
                 };
                 return Err(ApiError::Unavailable(format!(
                     "no leader confirmed the request within {}; it may still take effect{remedy}",

@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod api_archive;
+mod api_bulk;
 mod api_cordons;
 mod api_core;
 mod api_dashboard;

@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use engine::ahead::{Edit, Forecast};
 use protocol::api::{
-    CapacityAnswer, ClusterObject, ForgetRequest, List, NodeStatus, RevocationRequest, RevocationStatus, UpgradeStatus,
-    WorkloadObject,
+    CapacityAnswer, ClusterObject, ForgetRequest, List, NodeStatus, RevocationRequest, RevocationStatus,
+    SubmissionResult, SubmissionResults, UpgradeStatus, WorkloadObject,
 };
 use protocol::ids::{ClusterName, Namespace, WorkloadKey};
 use reqwest::{Method, Url};
@@ -88,6 +88,15 @@ pub fn default_namespace() -> Namespace {
     Namespace::new("default").expect("a constant name is valid")
 }
 
+/// How a list of workloads is submitted.
+#[derive(Debug, Clone, Copy)]
+pub struct ListOptions {
+    /// Whether one rejected workload rejects all of them.
+    pub atomic: bool,
+    /// Whether the results include the workloads.
+    pub objects: bool,
+}
+
 impl Client {
     /// Creates a client for a URL, or for several that are separated by commas and tried in turn.
     pub fn new(urls: &str) -> Result<Self, ClientError> {
@@ -148,6 +157,19 @@ impl Client {
             other => other?,
         };
         Ok((reply.read()?, reply.warnings))
+    }
+
+    /// Submits workloads with one request. They must have uids, so that it can be repeated.
+    pub async fn submit_list(
+        &self,
+        workloads: &[WorkloadObject],
+        options: ListOptions,
+    ) -> Result<Vec<SubmissionResult>, ClientError> {
+        let items = serde_json::to_string(workloads).expect("a workload has only text keys");
+        let body = format!(r#"{{"apiVersion":"v1","kind":"List","items":{items}}}"#);
+        let query = [("atomic", options.atomic.to_string()), ("objects", options.objects.to_string())];
+        let reply = self.request(Method::POST, &[ROOT, &["workloads"]].concat(), &query, Some(body.as_bytes())).await?;
+        Ok(reply.read::<SubmissionResults>()?.items)
     }
 
     /// Returns a workload.

@@ -14,6 +14,7 @@
 //! | | | users can declare attempts gone whose agent can't confirm their end |
 //! | | | certificates can be revoked |
 //! | | | a copy of a submission brings no deleted workload back after the date has jumped |
+//! | | | lists of submissions; decisions count the clusters that they don't name |
 
 use std::fmt;
 

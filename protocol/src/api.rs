@@ -1,5 +1,6 @@
 //! Objects of the HTTP API, which follow Kubernetes' conventions.
 
+mod submissions;
 mod upgrade;
 
 use std::collections::BTreeMap;
@@ -14,6 +15,7 @@ use crate::resources::Resources;
 use crate::sku::Sku;
 use crate::workload::{Framework, WorkloadSpec};
 
+pub use submissions::{MAX_LIST_BYTES, MAX_LIST_ITEMS, SubmissionResult, SubmissionResults};
 pub use upgrade::{ReplicaRelease, UpgradeStatus};
 
 /// The API's group and version.

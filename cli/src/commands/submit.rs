@@ -2,17 +2,18 @@
 //! Each gets a uid, so that a request without a response can be repeated without submitting the
 //! workload twice.
 
-use protocol::api::WorkloadObject;
-use protocol::ids::{Uid, WorkloadKey};
+mod send;
+
+use protocol::ids::Uid;
 
 use super::inline::Inline;
 use super::wait;
-use crate::args::{Format, Global};
-use crate::client::{Client, default_namespace};
+use crate::args::Global;
 use crate::exit::Failure;
 use crate::manifest;
-use crate::render::{Out, progress};
+use crate::render::Out;
 use crate::server::{PATIENCE_TO_CHANGE, connect};
+use send::OnRejection;
 
 /// Arguments of `tidewater submit`.
 #[derive(Debug, clap::Args)]
@@ -40,6 +41,12 @@ pub struct Args {
     /// Print the logs until all workloads have ended; the exit code is as with --wait
     #[arg(long)]
     follow: bool,
+    /// Submit all workloads or none; by default, those before a rejected one are submitted
+    #[arg(long)]
+    atomic: bool,
+    /// Go on after a rejected workload, and fail at the end
+    #[arg(long, conflicts_with = "atomic")]
+    keep_going: bool,
     #[command(flatten)]
     inline: Inline,
 }
@@ -59,33 +66,14 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
     for workload in &mut workloads {
         workload.metadata.uid.get_or_insert_with(|| Uid(uuid::Uuid::now_v7().as_u128()));
     }
-    let accepted = send(&client, workloads, out).await?;
+    let on_rejection = match (args.atomic, args.keep_going) {
+        (true, _) => OnRejection::SubmitNothing,
+        (_, true) => OnRejection::KeepGoing,
+        _ => OnRejection::Stop,
+    };
+    let accepted = send::all(&client, &workloads, on_rejection, out).await?;
     if args.wait || args.follow {
         return wait::until_ended(&client, &accepted, args.follow, out).await;
     }
     Ok(())
-}
-
-/// Sends the workloads one after the other, and prints each as it is accepted.
-async fn send(client: &Client, workloads: Vec<WorkloadObject>, out: &Out) -> anyhow::Result<Vec<WorkloadKey>> {
-    let (total, mut accepted) = (workloads.len(), vec![]);
-    for workload in workloads {
-        let name = workload.metadata.name.clone();
-        let sent = progress::with_spinner("waiting for the server", client.submit(&workload)).await;
-        let (workload, warnings) = sent.map_err(|e| {
-            let done = accepted.len();
-            let rest = format!("workload {name} ({done} of {total} were accepted before it)");
-            anyhow::Error::new(e).context(if total == 1 { format!("workload {name}") } else { rest })
-        })?;
-        for warning in warnings {
-            out.warn(&format!("{name}: {warning}"));
-        }
-        if out.format == Format::Yaml && !accepted.is_empty() {
-            out.print("---\n")?;
-        }
-        out.object(&workload, || format!("workload/{name} created\n"))?;
-        let namespace = workload.metadata.namespace.clone().unwrap_or_else(default_namespace);
-        accepted.push(WorkloadKey { namespace, name });
-    }
-    Ok(accepted)
 }

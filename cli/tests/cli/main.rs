@@ -16,6 +16,7 @@ mod pools;
 mod replay;
 mod requests;
 mod submit;
+mod submit_lists;
 
 use std::io::Write;
 use std::process::{Command, Stdio};

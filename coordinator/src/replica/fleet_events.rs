@@ -6,7 +6,7 @@
 //! again when a replica replays its log. Those of commands that were committed while the leader
 //! changed may be missing; the timelines of the workloads have them all the same.
 
-use engine::commands::{Applied, Command, Preemption, Refusal, Remains};
+use engine::commands::{Applied, Command, Outcome, Preemption, Refusal, Remains, Submission};
 use engine::lifecycle::Phase;
 use engine::state::reasons::Decision;
 use engine::state::{Attempt, PreemptionReason, State, TimelineEvent, Workload};
@@ -153,6 +153,7 @@ impl StateBefore {
                 cluster: binding.cluster.clone(),
                 reason: binding_reason(&binding.decision),
             }],
+            Command::SubmitList { items, .. } => rejected_items(items, applied),
             Command::Preempt(preemption) => preempted(preemption, state),
             Command::LoseCluster { cluster } if !self.was_lost => {
                 vec![FleetEvent::ClusterLost { cluster: cluster.clone() }]
@@ -169,8 +170,17 @@ impl StateBefore {
 
 /// Returns the event of a rejected command. `None` unless it is a submission.
 pub(super) fn rejection(command: &Command, refusal: &Refusal) -> Option<FleetEvent> {
-    let Command::Submit { key, .. } = command else { return None };
+    let index = if let Refusal::InList { index, .. } = refusal { *index } else { 0 };
+    let (key, ..) = command.submissions().nth(index)?;
     Some(FleetEvent::SubmissionRejected { workload: key.clone(), reason: refusal.to_string() })
+}
+
+fn rejected_items(items: &[Submission], applied: &Applied) -> Vec<FleetEvent> {
+    let Ok(Outcome::Listed(results)) = &applied.outcome else { return vec![] };
+    let rejected = items.iter().zip(results).filter_map(|(item, result)| Some((item, result.as_ref().err()?)));
+    rejected
+        .map(|(item, why)| FleetEvent::SubmissionRejected { workload: item.key.clone(), reason: why.to_string() })
+        .collect()
 }
 
 /// Explains in a few words why the first candidate was chosen: the first score term in which it is

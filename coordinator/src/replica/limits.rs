@@ -3,6 +3,8 @@
 //! again by the leader. Applying the log does not depend on them, so replicas with different limits
 //! still agree.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use engine::commands::{Command, Refusal};
 use engine::state::{State, stored_size};
 use protocol::ids::Namespace;
@@ -29,21 +31,21 @@ impl Default for StorageLimits {
 }
 
 impl StorageLimits {
-    /// Rejects a submission that exceeds a limit.
+    /// Rejects a submission that exceeds a limit. A list counts as a whole.
     pub(super) fn check(&self, state: &State, command: &Command) -> Result<(), Refusal> {
-        let Command::Submit { key, uid, spec } = command else { return Ok(()) };
+        let mut added: BTreeMap<&Namespace, u64> = BTreeMap::new();
         // A repeated submission adds nothing.
-        if state.by_uid.contains_key(uid) {
-            return Ok(());
+        for (key, _, spec) in command.submissions().filter(|(_, uid, _)| !state.by_uid.contains_key(uid)) {
+            *added.entry(&key.namespace).or_default() += stored_size(spec);
         }
-        let bytes = stored_size(spec);
-        let check = |namespace: Option<&Namespace>, most: u64| match state.stored_bytes(namespace) {
-            stored if stored.saturating_add(bytes) > most => {
+        let check = |namespace: Option<&Namespace>, bytes: u64, most: u64| match state.stored_bytes(namespace) {
+            stored if bytes > 0 && stored.saturating_add(bytes) > most => {
                 Err(Refusal::Full { namespace: namespace.cloned(), stored, most })
             }
             _ => Ok(()),
         };
-        check(Some(&key.namespace), self.per_namespace).and_then(|()| check(None, self.all))
+        added.iter().try_for_each(|(namespace, bytes)| check(Some(namespace), *bytes, self.per_namespace))?;
+        check(None, added.values().sum(), self.all)
     }
 
     /// Returns the limits of which a submission to this namespace leaves less than a fifth, as the
@@ -60,8 +62,10 @@ impl StorageLimits {
 impl Replica {
     /// Warns before submissions are rejected because of the storage limits.
     pub(super) fn warn_of_storage(&mut self, now: Now, command: &Command) {
-        let Command::Submit { key, .. } = command else { return };
-        let refusals: Vec<_> = self.settings.storage_limits.nearly_reached(&self.state, &key.namespace).collect();
+        let namespaces: BTreeSet<&Namespace> = command.submissions().map(|(key, ..)| &key.namespace).collect();
+        let limits = self.settings.storage_limits;
+        let refusals: Vec<_> =
+            namespaces.iter().flat_map(|namespace| limits.nearly_reached(&self.state, namespace)).collect();
         for refusal in refusals {
             let Refusal::Full { namespace, .. } = &refusal else { continue };
             let is_due = self.warned_at.get(namespace).is_none_or(|at| now.mono.since(*at) >= WARN_INTERVAL_MS);

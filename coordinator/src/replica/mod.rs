@@ -226,6 +226,7 @@ fn planned(command: &Command) -> Option<PlannedCommand> {
         Command::EndDrained(end) => Some(PlannedCommand::EndDrained(end.term, end.uid)),
         Command::BeginTerm { .. }
         | Command::Submit { .. }
+        | Command::SubmitList { .. }
         | Command::Join { .. }
         | Command::Report { .. }
         | Command::LoseCluster { .. }

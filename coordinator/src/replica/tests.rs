@@ -9,6 +9,7 @@ mod forwards;
 mod freshness;
 mod large_state;
 mod latency;
+mod lists;
 mod lost_leader;
 mod old_disk;
 mod own_commands;
@@ -304,6 +305,8 @@ fn what_is_on_record_may_take_so_much_and_no_more() {
     for (number, (replica, namespace, name)) in (0..).zip(submissions) {
         three.handle(replica, Input::Propose(RequestId(number), in_namespace(namespace, name)));
         three.settle();
+        // The next heartbeat tells the followers of the commit.
+        three.pass(2);
     }
     let refused = |answer: &Result<Outcome, ProposeError>| answer.as_ref().err().map(ToString::to_string);
     let refusals: Vec<_> = three.answers.iter().map(|(.., answer)| refused(answer).unwrap_or_default()).collect();

@@ -28,6 +28,12 @@ impl<'a> CommandContext<'a> {
         Self { state, index, now, effects: vec![], changed: ChangedKeys::default(), gone: vec![], archived: vec![] }
     }
 
+    /// Goes back to the state before the command, and forgets its results.
+    pub(super) fn roll_back(&mut self, before: State) {
+        *self.state = before;
+        (self.effects, self.changed, self.gone, self.archived) = Default::default();
+    }
+
     pub(super) fn finish(self, outcome: Result<Outcome, Refusal>) -> Applied {
         let Self { effects, changed, gone, archived, .. } = self;
         Applied { outcome, effects, changed, gone, archived }

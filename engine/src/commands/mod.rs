@@ -10,6 +10,7 @@
 //! two releases would hold different states.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use protocol::control::{AttemptReport, ClusterInfo, GroupPlacement};
 use protocol::data::DataSpec;
@@ -67,6 +68,7 @@ mod set_ownership_rule;
 mod set_pool;
 mod set_token_key;
 mod submit;
+mod submit_list;
 
 pub use applied::{Applied, ChangedKeys, Gone, Remains};
 pub use cordon::Cordoning;
@@ -78,6 +80,7 @@ pub use end_drained::DrainEnd;
 pub use fence::{Fence, fence_passes_after};
 pub use forget::MAX_REASON;
 pub use refusal::Refusal;
+pub use submit_list::Submission;
 
 use cancel::AfterEnd;
 use context::CommandContext;
@@ -276,6 +279,14 @@ pub enum Command {
         /// The identity.
         whose: Identity,
     },
+    /// Submits several workloads, in this order.
+    #[n(43, level = 2)]
+    SubmitList {
+        /// The workloads.
+        items: Arc<Vec<Submission>>,
+        /// Whether one rejected workload rejects all of them.
+        atomic: bool,
+    },
 }
 
 /// The condition for a change, so that nobody overwrites what they have not seen.
@@ -411,6 +422,8 @@ pub enum Outcome {
         /// Whether the same submission had created it before.
         existed: bool,
     },
+    /// The result for each workload of a list.
+    Listed(Vec<Result<Outcome, Refusal>>),
     /// The workload is bound.
     Bound {
         /// The attempt.
@@ -453,7 +466,8 @@ impl State {
         let mut context = CommandContext::new(self, index);
         let outcome = match command {
             Command::BeginTerm { term } => context.begin_term(*term),
-            Command::Submit { key, uid, spec } => context.submit(key, *uid, spec),
+            Command::Submit { key, uid, spec } => context.submit(key, *uid, Arc::new(WorkloadSpec::clone(spec))),
+            Command::SubmitList { items, atomic } => context.submit_list(items, *atomic),
             Command::Bind(binding) => context.bind(binding),
             Command::Join { info, incarnation, last_command, attempts } => {
                 context.join(info, *incarnation, *last_command, attempts)

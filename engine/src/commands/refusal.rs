@@ -20,6 +20,14 @@ pub enum Refusal {
         /// The UID of that workload.
         uid: Uid,
     },
+    /// A workload of an atomic list was rejected.
+    #[error("items[{index}]: {cause}; nothing of the list was submitted")]
+    InList {
+        /// Its position in the list, from 0.
+        index: usize,
+        /// The reason.
+        cause: Box<Refusal>,
+    },
     /// The UID was used for another name.
     #[error("uid {uid} belongs to workload {key}")]
     UidTaken {

@@ -13,7 +13,7 @@ use crate::state::pools::PoolError;
 use crate::state::{TimelineEvent, Workload};
 
 impl CommandContext<'_> {
-    pub(super) fn submit(&mut self, key: &WorkloadKey, uid: Uid, spec: &WorkloadSpec) -> Result<Outcome, Refusal> {
+    pub(super) fn submit(&mut self, key: &WorkloadKey, uid: Uid, spec: Arc<WorkloadSpec>) -> Result<Outcome, Refusal> {
         if let Some(existing) = self.state.find(key) {
             // The same UID means the same submission: its client did not get the first response.
             return if existing.uid() == uid {
@@ -34,21 +34,21 @@ impl CommandContext<'_> {
         if !problems.is_empty() {
             return Err(Refusal::Invalid(problems));
         }
-        let pool = self.pool_of(key, spec)?;
-        if let Some(cycle) = self.state.dependency_cycle(key, spec) {
+        let pool = self.pool_of(key, &spec)?;
+        if let Some(cycle) = self.state.dependency_cycle(key, &spec) {
             return Err(Refusal::Invalid(vec![dependency_cycle(&cycle)]));
         }
         if spec.placement.same_cluster_as.as_ref() == Some(&key.name) {
             let problem = "this is the workload itself, which could then never be placed: remove the field".into();
             return Err(Refusal::Invalid(vec![SpecError { field: "spec.placement.sameClusterAs".into(), problem }]));
         }
-        let awaits = self.state.dependencies_of_new(key, spec);
+        let awaits = self.state.dependencies_of_new(key, &spec);
         let order = self.state.submitted;
         self.state.submitted += 1;
         let mut workload = Workload {
             key: key.clone(),
             uid,
-            spec: Arc::new(spec.clone()),
+            spec,
             pool,
             order,
             submitted_at: self.now,

@@ -1,0 +1,143 @@
+//! Sends workloads, many of them in lists, and prints each as it is accepted.
+
+use protocol::api::{MAX_LIST_BYTES, MAX_LIST_ITEMS, SubmissionResult, WorkloadObject};
+use protocol::ids::WorkloadKey;
+
+use crate::args::Format;
+use crate::client::{Client, ClientError, ListOptions, default_namespace};
+use crate::exit::Failure;
+use crate::render::{Out, progress};
+
+/// The fewest workloads that are worth a list.
+const SHORTEST_LIST: usize = 10;
+/// The size of a list as JSON, in bytes. It is far below the limit, so that other clients hardly wait.
+const LIST_BYTES: usize = 512 * 1024;
+
+/// What happens to the other workloads if the server rejects one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OnRejection {
+    /// Those before it are submitted.
+    Stop,
+    /// None is submitted.
+    SubmitNothing,
+    /// All are submitted.
+    KeepGoing,
+}
+
+struct Sender<'a> {
+    client: &'a Client,
+    out: &'a Out,
+    on_rejection: OnRejection,
+    total: usize,
+    accepted: Vec<WorkloadKey>,
+    first_rejection: Option<ClientError>,
+}
+
+/// Sends all workloads, and returns their names. Fails if any is rejected.
+pub async fn all(
+    client: &Client,
+    workloads: &[WorkloadObject],
+    on_rejection: OnRejection,
+    out: &Out,
+) -> anyhow::Result<Vec<WorkloadKey>> {
+    let total = workloads.len();
+    let mut sender = Sender { client, out, on_rejection, total, accepted: vec![], first_rejection: None };
+    if on_rejection == OnRejection::SubmitNothing && total > 1 {
+        if total > MAX_LIST_ITEMS || fitting(workloads, MAX_LIST_BYTES) < total {
+            let mib = MAX_LIST_BYTES >> 20;
+            let text = format!("--atomic takes at most {MAX_LIST_ITEMS} workloads and {mib} MiB: submit fewer at once");
+            return Err(Failure::input(text).into());
+        }
+        let results = sender.request_list(workloads).await?;
+        sender.take_results(workloads, results)?;
+        return Ok(sender.accepted);
+    }
+    let mut rest = workloads;
+    while let Some(next) = rest.split_off(..fitting(rest, LIST_BYTES).max(1)) {
+        sender.send(next).await?;
+    }
+    let Some(error) = sender.first_rejection else { return Ok(sender.accepted) };
+    let rejected = total - sender.accepted.len();
+    Err(anyhow::Error::new(error).context(format!("{rejected} of {total} workloads were rejected; the first")))
+}
+
+/// Returns how many of the first workloads fit into this many bytes of JSON.
+fn fitting(workloads: &[WorkloadObject], bytes: usize) -> usize {
+    let sizes = workloads.iter().map(|workload| serde_json::to_vec(workload).map_or(0, |json| json.len() + 1));
+    sizes.scan(bytes, |left, size| left.checked_sub(size).map(|rest| *left = rest)).count()
+}
+
+/// Returns true if the server has turned the request down, rather than failed to handle it.
+fn is_rejection(error: &ClientError) -> bool {
+    matches!(error, ClientError::Refused { status, .. } if status.code < 500 && status.code != 429)
+}
+
+impl Sender<'_> {
+    async fn send(&mut self, workloads: &[WorkloadObject]) -> anyhow::Result<()> {
+        if workloads.len() >= SHORTEST_LIST {
+            match self.request_list(workloads).await {
+                Ok(results) => return self.take_results(workloads, results),
+                // Single requests get as far as the rejected workload, and work with servers that know no lists.
+                Err(error) if is_rejection(&error) => {}
+                Err(error) => {
+                    let what = format!("{} workloads from {} on", workloads.len(), workloads[0].metadata.name);
+                    return Err(self.failure(error, &what));
+                }
+            }
+        }
+        for workload in workloads {
+            match progress::with_spinner("waiting for the server", self.client.submit(workload)).await {
+                Ok((workload, warnings)) => self.accept(&workload, &warnings)?,
+                Err(error) => self.reject(workload, error)?,
+            }
+        }
+        Ok(())
+    }
+
+    async fn request_list(&self, workloads: &[WorkloadObject]) -> Result<Vec<SubmissionResult>, ClientError> {
+        let options =
+            ListOptions { atomic: self.on_rejection != OnRejection::KeepGoing, objects: !self.out.for_people() };
+        progress::with_spinner("waiting for the server", self.client.submit_list(workloads, options)).await
+    }
+
+    fn take_results(&mut self, workloads: &[WorkloadObject], results: Vec<SubmissionResult>) -> anyhow::Result<()> {
+        anyhow::ensure!(
+            results.len() == workloads.len(),
+            "the server sent {} results for {} workloads",
+            results.len(),
+            workloads.len()
+        );
+        workloads.iter().zip(results).try_for_each(|(workload, result)| match result.error {
+            None => self.accept(result.object.as_deref().unwrap_or(workload), &result.warnings),
+            Some(status) => self.reject(workload, ClientError::Refused { status, retried: false }),
+        })
+    }
+
+    fn accept(&mut self, workload: &WorkloadObject, warnings: &[String]) -> anyhow::Result<()> {
+        let (out, name) = (self.out, workload.metadata.name.clone());
+        warnings.iter().for_each(|warning| out.warn(&format!("{name}: {warning}")));
+        if out.format == Format::Yaml && !self.accepted.is_empty() {
+            out.print("---\n")?;
+        }
+        out.object(workload, || format!("workload/{name} created\n"))?;
+        let namespace = workload.metadata.namespace.clone().unwrap_or_else(default_namespace);
+        self.accepted.push(WorkloadKey { namespace, name });
+        Ok(())
+    }
+
+    fn reject(&mut self, workload: &WorkloadObject, error: ClientError) -> anyhow::Result<()> {
+        let name = &workload.metadata.name;
+        if self.on_rejection != OnRejection::KeepGoing || !is_rejection(&error) {
+            return Err(self.failure(error, &format!("workload {name}")));
+        }
+        self.out.warn(&format!("{name}: rejected: {error}"));
+        self.first_rejection.get_or_insert(error);
+        Ok(())
+    }
+
+    fn failure(&self, error: ClientError, what: &str) -> anyhow::Error {
+        let (done, total) = (self.accepted.len(), self.total);
+        let before = if total == 1 { String::new() } else { format!(" ({done} of {total} were accepted before it)") };
+        anyhow::Error::new(error).context(format!("{what}{before}"))
+    }
+}

@@ -1,0 +1,64 @@
+//! Files with many workloads.
+
+use serde_json::{Value, json};
+
+use super::fake::{Answer, Fake, Request, ok, refuse};
+use super::run_with_input;
+
+const LISTS: &str = "/apis/tidewater.dev/v1/workloads";
+const TAKEN: &str = "w12";
+
+fn manifests(count: usize) -> String {
+    let one = |number| {
+        format!(
+            "apiVersion: tidewater.dev/v1\nkind: Workload\nmetadata: {{name: w{number}}}\n\
+             spec: {{batch: {{command: [x], groups: [{{cpu: 1, memory: 1Gi}}]}}}}\n"
+        )
+    };
+    (0..count).map(one).collect::<Vec<_>>().join("---\n")
+}
+
+/// Answers like a server on which one name is taken.
+fn answer(request: &Request) -> Answer {
+    if request.body.contains(TAKEN) && request.asked("atomic") != Some("false") {
+        return refuse(409, "AlreadyExists", "it exists");
+    }
+    let body: Value = serde_json::from_str(&request.body).unwrap();
+    let Some(items) = body["items"].as_array() else { return ok(body) };
+    let error = json!({"apiVersion": "v1", "kind": "Status", "status": "Failure", "message": "it exists", "reason": "", "code": 409});
+    let result = |item: &Value| match &item["metadata"]["name"] {
+        name if name == TAKEN => json!({"namespace": "default", "name": name, "code": 409, "error": error}),
+        name => json!({"namespace": "default", "name": name, "code": 201}),
+    };
+    ok(
+        json!({"apiVersion": "tidewater.dev/v1", "kind": "SubmissionResults", "items": Vec::from_iter(items.iter().map(result))}),
+    )
+}
+
+/// Returns whether the command succeeded, how many workloads it printed, and how many requests it sent.
+fn submit(fake: &Fake, count: usize, options: &[&str]) -> (bool, usize, usize) {
+    let ran = run_with_input(&fake.url, &[&["submit", "-f", "-"], options].concat(), manifests(count).as_bytes());
+    assert!(ran.code == 0 || ran.stderr.contains("it exists"), "{}", ran.stderr);
+    (ran.code == 0, ran.stdout.lines().count(), fake.requests().len())
+}
+
+#[test]
+fn many_workloads_take_one_request() {
+    assert_eq!(submit(&Fake::start(answer), 12, &[]), (true, 12, 1));
+}
+
+#[test]
+fn the_user_chooses_what_a_rejection_means_for_the_others() {
+    assert_eq!(submit(&Fake::start(answer), 20, &[]), (false, 12, 14));
+    assert_eq!(submit(&Fake::start(answer), 20, &["--atomic"]), (false, 0, 1));
+    assert_eq!(submit(&Fake::start(answer), 20, &["--keep-going"]), (false, 19, 1));
+}
+
+#[test]
+fn a_server_that_knows_no_lists_gets_single_workloads() {
+    let older = |request: &Request| match request.place() {
+        LISTS => refuse(405, "MethodNotAllowed", "POST is not allowed"),
+        _ => answer(request),
+    };
+    assert_eq!(submit(&Fake::start(older), 12, &[]), (true, 12, 13));
+}

@@ -1,0 +1,37 @@
+//! Lists of submissions on three replicas.
+
+use std::sync::Arc;
+
+use engine::commands::{Refusal, Submission};
+
+use super::*;
+
+fn list(names: &[&str], padding: usize) -> Command {
+    let item = |name: &&str| {
+        let Command::Submit { key, uid, spec } = command(name, padding) else { unreachable!() };
+        Submission { key, uid, spec: spec.into() }
+    };
+    Command::SubmitList { items: Arc::new(names.iter().map(item).collect()), atomic: true }
+}
+
+#[test]
+fn a_list_is_one_entry_of_the_log() {
+    let mut three = Three::new(Limits::default());
+    let entry = LogIndex(three.replicas[0].state().applied.0 + 1);
+    three.handle(2, Input::Propose(RequestId(1), list(&["c", "a", "b"], 0)));
+    three.settle();
+    let submitted = Ok(Outcome::Submitted { version: entry, existed: false });
+    assert_eq!(three.answers, [(2, RequestId(1), Ok(Outcome::Listed(vec![submitted; 3])))]);
+    for replica in &three.replicas {
+        assert_eq!(replica.state().waiting().map(|key| key.name.as_str()).collect::<Vec<_>>(), ["c", "a", "b"]);
+    }
+}
+
+#[test]
+fn the_items_of_a_list_count_together_against_the_storage_limits() {
+    for (all, per_namespace) in [(2_500, u64::MAX), (u64::MAX, 2_500)] {
+        let check = |names| StorageLimits { all, per_namespace }.check(&State::default(), &list(names, 1_000));
+        assert_eq!(check(&["a", "b"]), Ok(()));
+        assert!(matches!(check(&["a", "b", "c"]), Err(Refusal::Full { .. })));
+    }
+}

@@ -1,0 +1,56 @@
+//! Adds several workloads to the queue with one entry of the log. Each is checked like a single
+//! submission, and sees those before it.
+
+use std::sync::Arc;
+
+use protocol::ids::{Uid, WorkloadKey};
+use protocol::workload::WorkloadSpec;
+
+use super::context::CommandContext;
+use super::{Command, Outcome, Refusal};
+
+/// A workload of a list.
+#[derive(Debug, Clone, PartialEq, Eq, record::Record)]
+pub struct Submission {
+    /// Its name.
+    pub key: WorkloadKey,
+    /// Its UID.
+    pub uid: Uid,
+    /// Its specification.
+    pub spec: Arc<WorkloadSpec>,
+}
+
+impl Command {
+    /// Returns the workloads that it submits, alone or as a list.
+    pub fn submissions(&self) -> impl Iterator<Item = (&WorkloadKey, Uid, &WorkloadSpec)> {
+        let (single, list) = match self {
+            Command::Submit { key, uid, spec } => (Some((key, *uid, &**spec)), &[][..]),
+            Command::SubmitList { items, .. } => (None, &items[..]),
+            _ => (None, &[][..]),
+        };
+        single.into_iter().chain(list.iter().map(|item| (&item.key, item.uid, &*item.spec)))
+    }
+
+    /// Returns true if it submits workloads. Such a command can be repeated: a UID creates only one.
+    pub fn is_submission(&self) -> bool {
+        matches!(self, Command::Submit { .. } | Command::SubmitList { .. })
+    }
+}
+
+impl CommandContext<'_> {
+    pub(super) fn submit_list(&mut self, items: &[Submission], atomic: bool) -> Result<Outcome, Refusal> {
+        let mut before = atomic.then(|| self.state.clone());
+        let mut results = Vec::with_capacity(items.len());
+        for (index, Submission { key, uid, spec }) in items.iter().enumerate() {
+            let result = self.submit(key, *uid, Arc::clone(spec));
+            if let Err(cause) = &result
+                && let Some(before) = before.take()
+            {
+                self.roll_back(before);
+                return Err(Refusal::InList { index, cause: Box::new(cause.clone()) });
+            }
+            results.push(result);
+        }
+        Ok(Outcome::Listed(results))
+    }
+}

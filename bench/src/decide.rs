@@ -1,3 +1,5 @@
+//! A microbenchmark for work on the planner; `plan` measures what users get.
+//!
 //! The speed of the planner on busy fleets of 1,000, 10,000 and 125,000 nodes with 8 GPUs. Clusters
 //! have 1,250 nodes and four GPU models. The requests are a realistic mix of GPU shares, whole
 //! GPUs, nodes and gangs of nodes.
@@ -6,13 +8,6 @@
 //! coordinator's cache), consecutive decisions of the placer, and one decision after one node
 //! changed. Each placement has an earlier one end, so that the fleet's load stays the same. All
 //! times are CPU times of the planning thread, so that other programs don't count.
-//!
-//! A decision mostly consists of checking some 36 nodes that changed since the same kind of request
-//! was last placed. The slowest 1% are rare kinds of requests, and gangs of whole nodes, which
-//! evaluate every cluster. They are 0.4% of the decisions and an eighth of the time, and cause the
-//! growth of p99. Evaluating clusters in the order of their best node doesn't help: nearly every
-//! cluster has a node or two that fit better than the next ones, so nearly all are evaluated
-//! anyway.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -42,7 +37,7 @@ use crate::result::{Figures, load_average, table};
 const SKUS: [&str; 4] = ["H100", "H200", "A100-80GB", "L40S"];
 const GPUS: u64 = 8;
 const CLUSTER: usize = 1_250;
-/// The largest number of placements of one plan, as in the coordinator.
+/// The largest number of placements of a first plan.
 const BINDINGS: usize = 256;
 /// Requests of single members: thousandths of a GPU, and their frequency per 1,000. The mix is that
 /// of a large shared fleet (openb's list).

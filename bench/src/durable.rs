@@ -7,13 +7,7 @@
 //! process. Ten of etcd's clients share a connection, as in its own benchmark
 //! (`benchmark --conns=100 --clients=1000`); each of Tidewater's has its own.
 //!
-//! CPU is the limit. The leader takes two thirds of it and each follower a sixth. On the leader,
-//! 71% is HTTP and QUIC, and 29% the core thread; a fifth of all is the allocator, 9% writes to
-//! sockets, and 6% the JSON of responses. On a follower, 22% is the log store, 21% applying
-//! commands, and 17% the ring of recent changes for watches. Ten times etcd's rate would need less
-//! than a tenth of etcd's own CPU time, so tuning can't reach it. Improvements could come from
-//! fewer allocations for each request, link-time optimization, HTTP/2, and messages to followers
-//! that leave before the leader's own sync.
+//! Lists of 1,000 workloads are measured on replicas of their own, without a counterpart in etcd.
 
 use std::path::Path;
 use std::time::Duration;
@@ -23,7 +17,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::{Map, Value, json};
 
 use crate::clients::etcd::{Link, Putter};
-use crate::clients::tidewater::Submitter;
+use crate::clients::tidewater::{ListSubmitter, Submitter};
 use crate::etcd::Etcd;
 use crate::federation::Federation;
 use crate::load::{self, Round};
@@ -31,6 +25,8 @@ use crate::result::{Figures, load_average, round, table};
 
 /// The numbers of concurrent clients.
 const CLIENTS: [usize; 3] = [1, 64, 1000];
+/// The number of concurrent clients that submit lists.
+const LIST_CLIENTS: usize = 2;
 /// The number of etcd clients that share a connection.
 const SHARING: usize = 10;
 
@@ -65,12 +61,47 @@ pub fn run(quick: bool) -> Result<Figures> {
             }
         }
     }
+    bar.set_message("ours, lists");
+    let lists = (0..rounds).map(|_| runtime.block_on(round_of_lists(&program, time))).collect::<Result<Vec<_>>>()?;
     bar.set_message("etcdctl check perf --load=l");
     // On a busy machine etcd may fail its own check. It is only an additional result.
     let check_perf =
         if quick { Value::Null } else { check_perf(&program).map_or_else(|e| format!("{e:#}").into(), Value::from) };
     bar.finish_and_clear();
-    Ok(figures(&ours, &etcd, check_perf, time, load_before))
+    let mut figures = figures(&ours, &etcd, check_perf, time, load_before);
+    add_lists(&mut figures, &lists);
+    Ok(figures)
+}
+
+async fn round_of_lists(program: &Path, time: Duration) -> Result<Round> {
+    let folder = tempfile::tempdir_in(program.parent().context("a program lies in a folder")?)?;
+    let federation = Federation::start(program, folder.path()).await?;
+    let address = federation.replicas[federation.leader().await?].http;
+    let mut all = Vec::new();
+    for client in 0..LIST_CLIENTS {
+        all.push(ListSubmitter(Submitter::connect(address, format!("l{client}")).await?));
+    }
+    load::run(all, &federation.processes(), time).await.context("ours, lists")
+}
+
+/// Adds the results of lists. Rates and CPU times count workloads; latencies are of whole lists.
+fn add_lists(figures: &mut Figures, rounds: &[Round]) {
+    let (all, length) = (sum(rounds), f64::from(ListSubmitter::LENGTH));
+    let each: Vec<f64> = rounds.iter().map(|round| (round.per_s() * length).round()).collect();
+    figures.table.add_row([
+        LIST_CLIENTS.to_string(),
+        format!("lists of {length}"),
+        format!("{:.0}", all.per_s() * length),
+        format!("{:.2}", all.ms(0.5)),
+        format!("{:.2}", all.ms(0.99)),
+        format!("{each:?}"),
+        format!("{:.1}", all.servers_us() / length),
+        format!("{:.1}", all.clients_us() / length),
+    ]);
+    figures.json.insert("list_per_s".into(), round(all.per_s() * length).into());
+    figures.json.insert("list_per_s_each_round".into(), json!(each));
+    figures.json.insert("list_p99_ms".into(), round(all.ms(0.99)).into());
+    figures.json.insert("list_servers_cpu_us_a_workload".into(), round(all.servers_us() / length).into());
 }
 
 async fn round_of_ours(

@@ -34,7 +34,8 @@ pub struct Replica {
     pub id: usize,
     /// The address of its HTTP API.
     pub http: SocketAddr,
-    quic: SocketAddr,
+    /// The address for agents and other replicas.
+    pub quic: SocketAddr,
     process: Option<Child>,
 }
 
@@ -74,7 +75,8 @@ impl Federation {
         Ok(federation)
     }
 
-    fn identity(&self, whose: &str, name: &str) -> Result<PathBuf> {
+    /// Creates an identity, and returns its folder.
+    pub fn identity(&self, whose: &str, name: &str) -> Result<PathBuf> {
         let mut command = Command::new(&self.program);
         command.args(["identity", "--ca"]).arg(self.folder.join("ca")).args([whose, name]);
         let output = command.output()?;

@@ -18,6 +18,7 @@ mod ingest;
 mod jobs;
 mod load;
 mod nodes;
+mod plan;
 mod quality;
 mod records;
 mod result;
@@ -41,7 +42,9 @@ enum Name {
     Failover,
     /// Memory and CPU of the node role with 8 GPUs
     Footprint,
-    /// Decisions per second, and the time of one, on up to 125,000 nodes
+    /// Bindings per second of running coordinators, compared with kube-scheduler
+    Plan,
+    /// CPU time of single searches and plans, without a coordinator
     Decide,
     /// Allocated GPUs at saturation, by trace and policy
     Quality,
@@ -88,6 +91,7 @@ fn main() -> ExitCode {
         Name::Durable => durable::run(args.quick),
         Name::Failover => failover::run(args.quick),
         Name::Footprint => footprint::run(args.quick),
+        Name::Plan => plan::run(args.quick),
         Name::Decide => decide::run(args.quick),
         Name::Quality => quality::run(args.quick, args.save),
         Name::AgentScale => agent_scale::run(args.quick),

@@ -15,6 +15,26 @@ pub fn workload(name: &str) -> String {
     )
 }
 
+/// Returns a list of these manifests.
+pub fn list(items: impl Iterator<Item = String>) -> String {
+    format!(r#"{{"apiVersion":"v1","kind":"List","items":[{}]}}"#, items.collect::<Vec<_>>().join(","))
+}
+
+/// A client that submits atomic lists of [`ListSubmitter::LENGTH`] workloads.
+pub struct ListSubmitter(pub Submitter);
+
+impl ListSubmitter {
+    /// The number of workloads in a list.
+    pub const LENGTH: u32 = 1_000;
+}
+
+impl Client for ListSubmitter {
+    async fn put(&mut self, number: u64) -> Result<()> {
+        let list = list((0..Self::LENGTH).map(|item| workload(&format!("{}-{number}-{item}", self.0.name))));
+        self.0.post(&list).await
+    }
+}
+
 /// One connection.
 pub struct Submitter {
     stream: TcpStream,

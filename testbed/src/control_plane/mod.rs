@@ -365,7 +365,7 @@ fn write_configurations(
     let scheduler = serde_json::json!({
         "apiVersion": "kubescheduler.config.k8s.io/v1",
         "kind": "KubeSchedulerConfiguration",
-        "clientConnection": {"kubeconfig": files.kubeconfig_of(Component::Scheduler), "qps": 500, "burst": 1000},
+        "clientConnection": {"kubeconfig": files.kubeconfig_of(Component::Scheduler), "qps": 5000, "burst": 5000},
         "leaderElection": {"leaderElect": false},
     });
     write("scheduler.yaml", &format!("{scheduler:#}\n"))

@@ -63,6 +63,15 @@ impl<'a> CommandContext<'a> {
         }
     }
 
+    /// Changes a workload as far as [`State::change_progress`] allows.
+    pub(super) fn change_progress(&mut self, key: &WorkloadKey, change: impl FnOnce(&mut Workload, UnixMs)) {
+        self.state.change_progress(key, |workload| {
+            change(workload, self.now);
+            workload.version = self.index;
+        });
+        self.changed.workloads.insert(key.clone());
+    }
+
     /// Adds a workload that was deleted to the results.
     pub(super) fn gone(&mut self, gone: Gone) {
         self.changed.workloads.insert(gone.key.clone());

@@ -30,7 +30,11 @@ impl CommandContext<'_> {
             return Err(Refusal::NoCluster { cluster: cluster.clone() });
         }
         match self.known_attempt(cluster, report.attempt) {
-            KnownAttempt::Live(key) => self.apply_report(&key, report),
+            KnownAttempt::Live(key) => {
+                let revision = self.apply_report(&key, report);
+                self.committed(cluster, report.attempt, revision);
+                return Ok(Outcome::Done);
+            }
             KnownAttempt::Ended(revision) if report.state.is_final() || report.revision <= revision => {}
             KnownAttempt::Unknown if self.handle_unknown(cluster, report, None) => {}
             KnownAttempt::Ended(_) | KnownAttempt::Unknown => {
@@ -72,11 +76,12 @@ impl CommandContext<'_> {
         }
     }
 
-    /// Applies a report on a live attempt, unless a newer one was applied before.
-    pub(super) fn apply_report(&mut self, key: &WorkloadKey, report: &AttemptReport) {
-        let Some(attempt) = self.state.workload(key).and_then(|w| w.live_attempt()) else { return };
+    /// Applies a report on a live attempt, unless a newer one was applied before. Returns the later
+    /// of their revisions.
+    pub(super) fn apply_report(&mut self, key: &WorkloadKey, report: &AttemptReport) -> u64 {
+        let Some(attempt) = self.state.workload(key).and_then(|w| w.live_attempt()) else { return report.revision };
         if report.revision <= attempt.revision {
-            return;
+            return attempt.revision;
         }
         let joined = self.state.clusters.get(&attempt.cluster);
         // The agent lost its records after it sent this report. So the report says nothing about
@@ -85,7 +90,7 @@ impl CommandContext<'_> {
         if report.state == AttemptState::Succeeded {
             self.learn_duration(key);
         }
-        self.change(key, |w, now| {
+        let change = |w: &mut Workload, now| {
             let Some(attempt) = w.attempts.last_mut() else { return };
             attempt.revision = report.revision;
             let known = attempt.reported.as_ref() == Some(&report.state);
@@ -109,7 +114,12 @@ impl CommandContext<'_> {
                 Some(event) if !(other_incarnation && w.phase == Phase::Unknown) => w.enter(event, what, now),
                 _ => w.remember(what, now),
             }
-        });
+        };
+        match report.state.is_final() || report.resized.is_some() {
+            true => self.change(key, change),
+            false => self.change_progress(key, change),
+        }
+        report.revision
     }
 
     /// Learns from a workload that succeeds how long others of its kind are likely to run.

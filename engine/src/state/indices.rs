@@ -313,6 +313,18 @@ impl State {
         None
     }
 
+    /// Changes a workload whose live attempt keeps its members, and is neither stopped nor ended. Of all
+    /// indices only the counts of phases depend on that. Most entries of the log are such changes.
+    pub(crate) fn change_progress(&mut self, key: &WorkloadKey, change: impl FnOnce(&mut Workload)) {
+        let Some(workload) = self.workloads.get_mut(key).map(Arc::make_mut) else { return };
+        self.indices.decrement_phase(workload.phase);
+        change(workload);
+        debug_assert!(
+            workload.live_attempt().is_some() && workload.phase != Phase::Queued && !workload.phase.is_terminal()
+        );
+        *self.indices.phases.entry(workload.phase).or_default() += 1;
+    }
+
     /// Adds a new workload.
     pub(crate) fn add(&mut self, mut workload: Workload) {
         workload.late_ms = workload.queue_delay(&self.pools, self.now);

@@ -44,7 +44,7 @@ pub fn read(files: &[String], namespace: Option<&Namespace>) -> Result<Vec<Workl
                     }
                     workloads.push(workload);
                 }
-                Err(found) => problems.extend(found.into_iter().map(|p| p.in_file(&source.name))),
+                Err(found) => problems.extend(found.into_iter().map(|p| p.in_file(&source.name, document))),
             }
         }
     }
@@ -60,7 +60,7 @@ fn read_each<T>(files: &[String], read: impl Fn(&Document) -> Result<T, Vec<Prob
                 for document in &source.documents {
                     match read(document) {
                         Ok(object) => objects.push(object),
-                        Err(found) => problems.extend(found.into_iter().map(|p| p.in_file(&source.name))),
+                        Err(found) => problems.extend(found.into_iter().map(|p| p.in_file(&source.name, document))),
                     }
                 }
             }
@@ -86,8 +86,9 @@ struct Problem {
 }
 
 impl Problem {
-    fn in_file(self, file: &str) -> String {
-        let place = self.at.map(|(line, column)| format!(":{line}:{column}")).unwrap_or_default();
+    fn in_file(self, file: &str, document: &Document) -> String {
+        let before = |line| if line == document.first_line + 1 { document.first_column } else { 0 };
+        let place = self.at.map(|(line, column)| format!(":{line}:{}", column + before(line))).unwrap_or_default();
         let field = if self.field.is_empty() { String::new() } else { format!("{}: ", self.field) };
         format!("{file}{place}: {field}{}", self.what)
     }
@@ -181,9 +182,9 @@ mod tests {
                         command: [echo, 'hi']\n    groups:\n    - {count: 2, cpu: 1, memory: 1Gi, gpus: 1, gpu: [H100]}\n";
 
     fn check(text: &str) -> Result<WorkloadObject, Vec<String>> {
-        let document = Document { text: text.to_owned(), first_line: 0 };
+        let document = Document { text: text.to_owned(), first_line: 0, first_column: 0 };
         let read = workload(&document, None, Path::new("/here")).map(|(workload, _)| workload);
-        read.map_err(|problems| problems.into_iter().map(|p| p.in_file("m")).collect())
+        read.map_err(|problems| problems.into_iter().map(|p| p.in_file("m", &document)).collect())
     }
 
     #[test]

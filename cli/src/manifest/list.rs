@@ -4,6 +4,9 @@
 use super::locate::{Position, Tree};
 use super::source::Document;
 
+/// The most spaces before an object in brackets.
+const MAX_FLOW_INDENT: usize = 200;
+
 /// Returns the objects of a list, or the document itself if it is not a list.
 pub fn items(document: Document) -> Vec<Document> {
     // Most documents are not lists, so this avoids parsing them twice.
@@ -12,30 +15,49 @@ pub fn items(document: Document) -> Vec<Document> {
     }
     let tree = Tree::of(&document.text).ok().filter(|tree| tree.scalar("kind").is_some_and(|k| k.ends_with("List")));
     let Some(places) = tree.and_then(|tree| tree.entries("items")) else { return vec![document] };
-    let lines: Vec<&str> = document.text.split_inclusive('\n').collect();
-    places.into_iter().filter_map(|position| item(&lines, position, document.first_line)).collect()
+    let mut cursor = Cursor { rest: &document.text, at: (1, 1) };
+    let item = |position: Position| {
+        // An alias has the position of its anchor.
+        if position < cursor.at {
+            cursor = Cursor { rest: &document.text, at: (1, 1) };
+        }
+        cursor.advance_to(position)?;
+        Some(cursor.item(document.first_line))
+    };
+    places.into_iter().filter_map(item).collect()
 }
 
-/// Returns the object that begins at a position. Spaces replace what precedes it on its line.
-fn item(lines: &[&str], (line, column): Position, first_line: u64) -> Option<Document> {
-    let (above, before) = (usize::try_from(line).ok()?.checked_sub(1)?, usize::try_from(column).ok()?.checked_sub(1)?);
-    let first = lines.get(above)?;
-    let start = first.char_indices().nth(before)?.0;
-    let rest = lines.get(above + 1..)?.iter().copied();
-    let mut text = " ".repeat(before);
-    text.push_str(&first[start..]);
-    if first[start..].starts_with(['{', '[']) {
-        text.extend(rest);
-        text.truncate(end_of_flow(&text));
-    } else {
-        // A block ends at the first line with less indentation, except for comments.
-        let inside = |line: &&str| {
-            let content = line.trim_start();
-            content.is_empty() || content.starts_with('#') || line.len() - content.len() >= before
-        };
-        text.extend(rest.take_while(inside));
+/// A position in a list. It moves forward, so that a long list is read once, even on a single line.
+struct Cursor<'t> {
+    rest: &'t str,
+    at: Position,
+}
+
+impl Cursor<'_> {
+    fn advance_to(&mut self, position: Position) -> Option<()> {
+        let mut letters = self.rest.chars();
+        while self.at < position {
+            self.at = if letters.next()? == '\n' { (self.at.0 + 1, 1) } else { (self.at.0, self.at.1 + 1) };
+        }
+        self.rest = letters.as_str();
+        Some(())
     }
-    Some(Document { text, first_line: first_line + line - 1 })
+
+    /// Returns the object that begins here. Spaces replace what precedes it on its line.
+    fn item(&self, first_line: u64) -> Document {
+        let (first_line, before) = (first_line + self.at.0 - 1, self.at.1 as usize - 1);
+        let (indent, length) = if self.rest.starts_with(['{', '[']) {
+            (before.min(MAX_FLOW_INDENT), end_of_flow(self.rest))
+        } else {
+            // A block ends at the first line with less indentation, except for comments.
+            let inside = |(number, line): &(usize, &str)| {
+                let content = line.trim_start();
+                *number == 0 || content.is_empty() || content.starts_with('#') || line.len() - content.len() >= before
+            };
+            (before, self.rest.split_inclusive('\n').enumerate().take_while(inside).map(|(_, line)| line.len()).sum())
+        };
+        Document { text: " ".repeat(indent) + &self.rest[..length], first_line, first_column: (before - indent) as u64 }
+    }
 }
 
 /// Returns the position after the bracket that closes the first one of a text.
@@ -70,7 +92,10 @@ mod tests {
     use super::*;
 
     fn cut(text: &str) -> Vec<(String, u64)> {
-        items(Document { text: text.into(), first_line: 7 }).into_iter().map(|d| (d.text, d.first_line)).collect()
+        items(Document { text: text.into(), first_line: 7, first_column: 0 })
+            .into_iter()
+            .map(|d| (d.text, d.first_line))
+            .collect()
     }
 
     #[test]

@@ -7,8 +7,8 @@ use serde_saphyr::Options;
 
 use super::list;
 
-/// The maximum size of a manifest in bytes, which is also the server's limit.
-const MAX_BYTES: u64 = 1024 * 1024;
+/// The maximum size of a file in bytes, which is also the server's limit for a list.
+const MAX_BYTES: u64 = protocol::api::MAX_LIST_BYTES as u64;
 
 /// A file with manifests.
 pub struct Source {
@@ -27,6 +27,8 @@ pub struct Document {
     pub text: String,
     /// The number of lines before it in the file.
     pub first_line: u64,
+    /// The number of columns before its first line in the file.
+    pub first_column: u64,
 }
 
 /// Returns the options of the YAML parser: duplicate keys are errors, and aliases must not expand a
@@ -34,6 +36,10 @@ pub struct Document {
 pub fn options() -> Options {
     let mut options = Options::default();
     options.with_snippet = false;
+    if let Some(budget) = &mut options.budget {
+        // The parser's own limits are too low for long lists.
+        (budget.max_nodes, budget.max_events) = (MAX_BYTES as usize / 4, MAX_BYTES as usize);
+    }
     options.alias_limits.max_total_replayed_events = 100_000;
     options
 }
@@ -71,7 +77,7 @@ impl Source {
         let mut bytes = Vec::new();
         from.take(MAX_BYTES + 1).read_to_end(&mut bytes).map_err(|e| format!("{name}: can't read it: {e}"))?;
         if bytes.len() as u64 > MAX_BYTES {
-            return Err(format!("{name}: it is larger than 1 MiB, the limit for manifests"));
+            return Err(format!("{name}: it is larger than {} MiB: split it into several files", MAX_BYTES >> 20));
         }
         let text = protocol::text::decode(bytes).map_err(|e| format!("{name}:{}: {e}", e.line))?;
         let documents: Vec<Document> = documents(&text).into_iter().flat_map(list::items).collect();
@@ -90,13 +96,13 @@ fn documents(text: &str) -> Vec<Document> {
     let (mut offset, mut line_number) = (0, 0);
     for line in text.split_inclusive('\n') {
         if is_marker(line) && offset > start {
-            documents.push(Document { text: text[start..offset].to_owned(), first_line });
+            documents.push(Document { text: text[start..offset].to_owned(), first_line, first_column: 0 });
             (start, first_line) = (offset, line_number);
         }
         offset += line.len();
         line_number += 1;
     }
-    documents.push(Document { text: text[start..].to_owned(), first_line });
+    documents.push(Document { text: text[start..].to_owned(), first_line, first_column: 0 });
     documents.retain(|document| !document.text.lines().all(is_blank));
     documents
 }

@@ -181,8 +181,8 @@ fn files_that_are_no_manifests_get_one_line_each() {
         problems(b"kind: WorkloadList\nitems: []\n"),
         "error: m.yaml: it is empty: expected at least one object\n"
     );
-    let huge = vec![b'#'; 1024 * 1024 + 1];
-    assert_eq!(problems(&huge), "error: m.yaml: it is larger than 1 MiB, the limit for manifests\n");
+    let huge = vec![b'#'; 8 * 1024 * 1024 + 1];
+    assert_eq!(problems(&huge), "error: m.yaml: it is larger than 8 MiB: split it into several files\n");
     let dir = tempfile::tempdir().unwrap();
     std::fs::create_dir(dir.path().join("d")).unwrap();
     assert_eq!(

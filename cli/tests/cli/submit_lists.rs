@@ -62,3 +62,17 @@ fn a_server_that_knows_no_lists_gets_single_workloads() {
     };
     assert_eq!(submit(&Fake::start(older), 12, &[]), (true, 12, 13));
 }
+
+#[test]
+fn an_error_in_a_long_list_on_one_line_has_its_column() {
+    let item = |number: usize| {
+        let batch =
+            json!({"command": ["x"], "groups": [{"cpu": 1, "memory": if number < 99 { "1Gi" } else { "lots" }}]});
+        let metadata = json!({"name": format!("w{number}")});
+        json!({"apiVersion": "tidewater.dev/v1", "kind": "Workload", "metadata": metadata, "spec": {"batch": batch}})
+    };
+    let list = json!({"kind": "List", "items": Vec::from_iter((0..100).map(item))}).to_string();
+    let ran = run_with_input(&Fake::start(answer).url, &["submit", "-f", "-"], list.as_bytes());
+    let column: usize = ran.stderr.split(':').nth(3).unwrap().parse().unwrap();
+    assert!((list.rfind("\"memory").unwrap()..=list.find("lots").unwrap()).contains(&column), "{}", ran.stderr);
+}

@@ -103,8 +103,18 @@ fn documents(text: &str) -> Vec<Document> {
         line_number += 1;
     }
     documents.push(Document { text: text[start..].to_owned(), first_line, first_column: 0 });
-    documents.retain(|document| !document.text.lines().all(is_blank));
+    documents.retain(|document| !is_empty(&document.text));
     documents
+}
+
+/// Returns true if a document has no content, or is `null`, which template tools print for that.
+fn is_empty(text: &str) -> bool {
+    let mut content = text.lines().filter(|line| !is_blank(line));
+    let is_null = |line: &str| {
+        let value = line.strip_prefix("---").unwrap_or(line).split(" #").next().unwrap_or_default();
+        matches!(value.trim(), "null" | "Null" | "NULL" | "~")
+    };
+    content.next().is_none_or(is_null) && content.next().is_none()
 }
 
 fn is_marker(line: &str) -> bool {
@@ -140,6 +150,7 @@ mod tests {
         assert_eq!(cut("a: 1\n---\nb: 2\n"), [("a: 1\n".into(), 0), ("---\nb: 2\n".into(), 1)]);
         assert_eq!(cut("---\n# nothing\n---\n\n--- {a: 1}\n"), [("--- {a: 1}\n".into(), 4)]);
         assert_eq!(cut("a: |\n  ---\n  x\nb: ---x\n").len(), 1);
+        assert_eq!(cut("null\n--- ~ # none\n---\na:\n  null\n"), [("---\na:\n  null\n".into(), 2)]);
         assert!(cut("\n# only a comment\n...\n").is_empty());
     }
 

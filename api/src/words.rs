@@ -5,6 +5,7 @@ use engine::reasons::{Grouped, WaitCause, Waiting};
 use engine::state::{Attempt, Cordon, Workload};
 use protocol::control::{AttemptState, GroupPlacement, StopCause};
 use protocol::ids::{ClusterName, UnixMs};
+use protocol::resources::Gpus;
 
 /// Formats a time as RFC 3339 in UTC, with milliseconds.
 pub fn timestamp(at: UnixMs) -> String {
@@ -85,8 +86,8 @@ fn stop_cause(cause: StopCause) -> &'static str {
 pub fn placement(placement: &GroupPlacement) -> String {
     const SHOWN: usize = 8;
     let members: u64 = placement.nodes.iter().map(|n| u64::from(n.members)).sum();
-    let what = match (&placement.sku, placement.each.gpus()) {
-        (_, 0) => format!("{members} x {}", placement.each),
+    let what = match (&placement.sku, Gpus(placement.each.gpu_milli)) {
+        (_, Gpus(0)) => format!("{members} x {}", placement.each),
         (Some(sku), gpus) => format!("{members} x {gpus} {sku}"),
         (None, gpus) => format!("{members} x {gpus} GPU"),
     };
@@ -176,6 +177,8 @@ mod tests {
             nodes: vec![share("gpu-1", 1), share("gpu-2", 2)],
         };
         assert_eq!(placement(&shown), "workers: 3 x 8 H100 on gpu-1, gpu-2 (2)");
+        shown.each.gpu_milli = 180;
+        assert_eq!(placement(&shown), "workers: 3 x 0.18 H100 on gpu-1, gpu-2 (2)");
         shown.nodes = (0..20).map(|i| share(&format!("n-{i}"), 1)).collect();
         assert!(placement(&shown).ends_with("and 12 more"));
     }

@@ -205,7 +205,7 @@ pub fn request(workload: &Workload) -> String {
         .map(|g| {
             let models: Vec<&str> = g.skus.iter().map(Sku::as_str).collect();
             let model = if models.is_empty() { "GPU".to_owned() } else { models.join(" or ") };
-            format!("{} × {} {model}", g.count, g.each.gpus())
+            format!("{} × {} {model}", g.count, protocol::resources::Gpus(g.each.gpu_milli))
         })
         .collect();
     if shown.is_empty() { objects::gang_resources(&workload.spec).to_string() } else { shown.join(" + ") }

@@ -88,6 +88,24 @@ fn what_spreadsheets_write_is_read() {
 }
 
 #[test]
+fn titles_and_the_numbers_of_any_country_are_read() {
+    let expected = jobs(&table("job,pool,arrival_s,gpus,duration_s\na,x,1500,8,12000.5")).unwrap();
+    for text in [
+        "Jobs; May,,,,\n\nJob,Pool,Arrival S,GPUs,Duration-s\na,x,1.5E+03,8.0,12000.5",
+        "job,pool,arrival_s,gpus,duration_s\na,x,\"1,500\",8,\"12,000.5\"",
+        "sep=;\njob;pool;arrival_s;gpus;duration_s\na;x;1.500;8,0;12.000,5",
+        "sep=:\njob:pool:arrival_s:gpus:duration_s\na:x:1 500:8:1,20005E+04",
+    ] {
+        assert_eq!(jobs(&table(text)).unwrap(), expected, "{text}");
+    }
+    let cpu =
+        |row: &str| nodes(&table(&format!("sn;cpu_milli;memory_mib;gpu;model\n{row}"))).map(|all| all[0].cpu_milli);
+    assert_eq!(cpu("n;32.000;262.144;0;").unwrap(), 32_000);
+    assert!(cpu("n;32.000;512;0;").is_err(), "nothing shows whether that is 32");
+    assert!(cpu("n;32.5;512;0;").is_err());
+}
+
+#[test]
 fn what_could_be_two_things_is_refused_with_its_place_and_the_cure() {
     let messages = |text: &str| {
         let table = table(text);
@@ -95,8 +113,8 @@ fn what_could_be_two_things_is_refused_with_its_place_and_the_cure() {
     };
     let header = "job;pool;arrival_s;gpus;duration_s";
     assert_eq!(
-        messages(&format!("{header}\n\n;;;;\na;x;90,5;8;3600\n")),
-        "list.csv:4: column arrival_s: \"90,5\"; expected seconds, such as 90 or 90.5; write a point before decimals, and no separator between thousands"
+        messages(&format!("{header}\n\n;;;;\na;x;90,500;8;3600\n")),
+        "list.csv:4: column arrival_s: \"90,500\"; expected seconds, such as 90 or 90.5; write a point before decimals, and no separator between thousands"
     );
     assert!(
         messages(&format!("{header}\n\"a\nb\";x;1;8;1\n\na;x;1;1,000;1"))
@@ -111,9 +129,7 @@ fn what_could_be_two_things_is_refused_with_its_place_and_the_cure() {
 fn a_list_of_jobs_that_is_none_is_told_by_its_header() {
     let columns = "job,pool,arrival_s,gpus,duration_s";
     let of_nodes = "sn,cpu_milli,memory_mib,gpu,model\nn,1,1,0,";
-    for text in
-        ["", ",,,\n", "job,pool,gpus\na,x,1", &format!("Jobs of May,,,,\n{columns}\na,x,0,1,1"), columns, of_nodes]
-    {
+    for text in ["", ",,,\n", "job,pool,gpus\na,x,1", columns, of_nodes] {
         let messages = timed(&table(text)).unwrap_err().to_string();
         assert!(messages.starts_with("list.csv:1: ") && messages.contains(columns), "{text:?}: {messages}");
     }

@@ -21,7 +21,7 @@ use crate::render::table::{Table, cell};
 /// Arguments of `tidewater replay`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Files are CSV (commas, semicolons or tabs, decimals with a point) and are recognised by their header:
+Files are CSV (also as spreadsheets and pandas write it) and are recognised by their header:
   nodes   sn,cpu_milli,memory_mib,gpu,model
   nodes   … with a column `cluster` that assigns the nodes; without it they are split as --clusters and --split say
   jobs    name,cpu_milli,memory_mib,num_gpu,gpu_milli[,gpu_spec]   gpu_milli below 1000 is a share of one GPU; gpu_spec is A|B

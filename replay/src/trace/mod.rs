@@ -2,6 +2,7 @@
 //! column and the expected content.
 
 mod csv;
+mod numbers;
 mod openb;
 mod philly;
 

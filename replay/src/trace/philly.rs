@@ -28,7 +28,7 @@ pub fn jobs(table: &Table) -> Result<Vec<Job>, BadTrace> {
     table.needs("jobs", COLUMNS)?;
     let job = |row: super::csv::Row<'_>| {
         let time = |column: &str| {
-            let seconds = row.text(column).parse::<f64>().ok().filter(|s| (0.0..=MOST_SECONDS).contains(s));
+            let seconds = row.decimal(column).filter(|s| (0.0..=MOST_SECONDS).contains(s));
             seconds.map(|s| (s * 1000.0).round() as u64).ok_or_else(|| row.bad(column, "seconds, such as 90 or 90.5"))
         };
         if row.text("pool").is_empty() {

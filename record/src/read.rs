@@ -30,13 +30,22 @@ impl<'b> Reader<'b> {
     /// Decodes an unsigned number.
     #[inline]
     pub fn u64(&mut self) -> Result<u64, Fault> {
-        Ok(self.cbor.u64()?)
+        self.small_number().map_or_else(|| Ok(self.cbor.u64()?), |number| Ok(number.into()))
     }
 
     /// Decodes a signed number.
     #[inline]
     pub fn i64(&mut self) -> Result<i64, Fault> {
-        Ok(self.cbor.i64()?)
+        self.small_number().map_or_else(|| Ok(self.cbor.i64()?), |number| Ok(number.into()))
+    }
+
+    /// Decodes a number that is its own encoding, as nearly all keys of fields are.
+    #[inline]
+    fn small_number(&mut self) -> Option<u8> {
+        let at = self.cbor.position();
+        let number = self.cbor.input().get(at).copied().filter(|byte| *byte < 24)?;
+        self.cbor.set_position(at + 1);
+        Some(number)
     }
 
     /// Decodes a boolean.

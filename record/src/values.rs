@@ -17,6 +17,7 @@ macro_rules! unsigned {
             fn describe(_: &mut Schema) -> String {
                 stringify!($type).into()
             }
+            #[inline]
             fn is_blank(&self) -> bool {
                 *self == 0
             }
@@ -39,6 +40,7 @@ impl Record for u8 {
     fn describe(_: &mut Schema) -> String {
         "u8".into()
     }
+    #[inline]
     fn is_blank(&self) -> bool {
         *self == 0
     }
@@ -82,6 +84,7 @@ impl Record for i128 {
     fn describe(_: &mut Schema) -> String {
         "i128".into()
     }
+    #[inline]
     fn is_blank(&self) -> bool {
         *self == 0
     }
@@ -100,6 +103,7 @@ impl Record for i64 {
     fn describe(_: &mut Schema) -> String {
         "i64".into()
     }
+    #[inline]
     fn is_blank(&self) -> bool {
         *self == 0
     }
@@ -118,6 +122,7 @@ impl Record for i32 {
     fn describe(_: &mut Schema) -> String {
         "i32".into()
     }
+    #[inline]
     fn is_blank(&self) -> bool {
         *self == 0
     }
@@ -136,6 +141,7 @@ impl Record for bool {
     fn describe(_: &mut Schema) -> String {
         "bool".into()
     }
+    #[inline]
     fn is_blank(&self) -> bool {
         !self
     }
@@ -156,6 +162,7 @@ macro_rules! texts {
             fn describe(_: &mut Schema) -> String {
                 "text".into()
             }
+            #[inline]
             fn is_blank(&self) -> bool {
                 self.is_empty()
             }
@@ -183,6 +190,7 @@ impl<T: Record> Record for Option<T> {
         assert!(!inner.ends_with('?'), "{inner}? can't be told from {inner}: use an enum");
         format!("{inner}?")
     }
+    #[inline]
     fn is_blank(&self) -> bool {
         self.is_none()
     }
@@ -201,6 +209,7 @@ impl<T: Record> Record for Vec<T> {
     fn describe(schema: &mut Schema) -> String {
         T::describe_list(schema)
     }
+    #[inline]
     fn is_blank(&self) -> bool {
         self.is_empty()
     }
@@ -233,6 +242,7 @@ impl<T: Record + Ord> Record for BTreeSet<T> {
     fn describe(schema: &mut Schema) -> String {
         format!("[{}]", T::describe(schema))
     }
+    #[inline]
     fn is_blank(&self) -> bool {
         self.is_empty()
     }
@@ -256,6 +266,7 @@ impl<K: Record + Ord, V: Record> Record for BTreeMap<K, V> {
     fn describe(schema: &mut Schema) -> String {
         format!("{{{}: {}}}", K::describe(schema), V::describe(schema))
     }
+    #[inline]
     fn is_blank(&self) -> bool {
         self.is_empty()
     }
@@ -277,6 +288,7 @@ macro_rules! pointer {
             fn describe(schema: &mut Schema) -> String {
                 T::describe(schema)
             }
+            #[inline]
             fn is_blank(&self) -> bool {
                 T::is_blank(self)
             }

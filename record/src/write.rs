@@ -7,14 +7,28 @@ use crate::Record;
 /// An encoder that collects the bytes of a value.
 #[derive(Debug)]
 pub struct Writer {
-    cbor: Encoder<Vec<u8>>,
+    cbor: Encoder<Buffer>,
     memory: usize,
     level: u16,
 }
 
+/// The encoded bytes. Most writes have one byte, and minicbor's writer for vectors can't be inlined.
+#[derive(Debug)]
+struct Buffer(Vec<u8>);
+
+impl minicbor::encode::Write for Buffer {
+    type Error = std::convert::Infallible;
+
+    #[inline]
+    fn write_all(&mut self, bytes: &[u8]) -> Result<(), Self::Error> {
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
+}
+
 impl Default for Writer {
     fn default() -> Self {
-        Self { cbor: Encoder::new(Vec::new()), memory: 0, level: 0 }
+        Self { cbor: Encoder::new(Buffer(Vec::with_capacity(128))), memory: 0, level: 0 }
     }
 }
 
@@ -92,8 +106,8 @@ impl Writer {
     #[inline]
     pub fn fields(&mut self, most: usize) -> FieldsWriter {
         assert!(most <= usize::from(u8::MAX), "a struct has at most 255 fields");
-        let (at, is_wide) = (self.cbor.writer().len(), most > MAX_NARROW);
-        self.cbor.writer_mut().extend_from_slice(if is_wide { &[WIDE_MAP, 0] } else { &[MAP] });
+        let (at, is_wide) = (self.cbor.writer().0.len(), most > MAX_NARROW);
+        self.cbor.writer_mut().0.extend_from_slice(if is_wide { &[WIDE_MAP, 0] } else { &[MAP] });
         FieldsWriter { at, is_wide, count: 0 }
     }
 
@@ -106,14 +120,14 @@ impl Writer {
     /// Begins a variant. Its content must follow.
     #[inline]
     pub fn variant_with(&mut self, number: u32) {
-        self.cbor.writer_mut().push(MAP | 1);
+        self.cbor.writer_mut().0.push(MAP | 1);
         self.u64(number.into());
     }
 
     /// Returns the number of encoded bytes.
     #[inline]
     pub(crate) fn mark(&self) -> usize {
-        self.cbor.writer().len()
+        self.cbor.writer().0.len()
     }
 
     /// Counts the memory that a reader will allocate.
@@ -135,7 +149,7 @@ impl Writer {
     /// Returns the bytes, and the amount of memory that a reader will allocate.
     #[inline]
     pub fn finish(self) -> (Vec<u8>, usize) {
-        (self.cbor.into_writer(), self.memory)
+        (self.cbor.into_writer().0, self.memory)
     }
 }
 
@@ -160,13 +174,13 @@ impl FieldsWriter {
     #[inline]
     pub(crate) fn undo(&mut self, to: &mut Writer, mark: usize) {
         self.count -= 1;
-        to.cbor.writer_mut().truncate(mark);
+        to.cbor.writer_mut().0.truncate(mark);
     }
 
     /// Ends the struct.
     #[inline]
     pub fn end(self, to: &mut Writer) {
-        let bytes = to.cbor.writer_mut();
+        let Buffer(bytes) = to.cbor.writer_mut();
         if self.is_wide {
             bytes[self.at + 1] = self.count;
         } else {

@@ -17,6 +17,8 @@ const POSITIONAL_FORMAT: u16 = 14;
 
 /// The size up to which a snapshot is taken whenever enough entries were applied, in bytes.
 const CHEAP_SNAPSHOT: u64 = 1024 * 1024;
+/// The size up to which the log may grow to save snapshots, in bytes.
+const LONG_LOG: u64 = 64 * 1024 * 1024;
 /// The size at which the log is compacted regardless of its number of entries, in bytes. It exceeds
 /// the sum of what may wait for its commit and what stays behind a snapshot.
 const LARGE_LOG: u64 = 96 * 1024 * 1024;
@@ -142,10 +144,10 @@ impl Replica {
             return true;
         }
         let (log, entries) = (store.log_bytes(), self.state.applied.0 - self.last_snapshot.0);
-        // A large state is only written again once the log has grown to half its size, so that
-        // snapshots write at most twice as much as the log over time. The log takes memory as well,
-        // hence the upper limit.
-        let is_worth_it = self.snapshot_bytes <= CHEAP_SNAPSHOT || log >= self.snapshot_bytes / 2;
+        // A state is only written again once the log has grown to twice its size, so that snapshots cost
+        // less than the log. The log takes memory as well, so half the size suffices for a very large one.
+        let enough = (2 * self.snapshot_bytes).min(LONG_LOG).max(self.snapshot_bytes / 2);
+        let is_worth_it = self.snapshot_bytes <= CHEAP_SNAPSHOT || log >= enough;
         if entries > 0 && protocol::planted::takes("early snapshot", 200) {
             return true;
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use engine::plan;
+use engine::plan::{self, PlanCache, PlanLimits, PlannerMemory};
 use engine::reasons::Waiting;
 use protocol::ids::Uid;
 
@@ -25,8 +25,8 @@ type WaitingByUid = Arc<BTreeMap<Uid, Waiting>>;
 #[derive(Debug, Default)]
 pub struct Reasons {
     own: Mutex<Option<(Instant, WaitingByUid)>>,
-    /// Held while the next plan is made.
-    renewal: tokio::sync::Mutex<()>,
+    /// What the next plan can reuse. It is locked while that is made.
+    renewal: tokio::sync::Mutex<PlanCache>,
 }
 
 impl Reasons {
@@ -46,14 +46,19 @@ impl Reasons {
 
     /// Makes a follower's next plan if the last one is too old.
     async fn renew(&self, handle: &Handle) {
-        let _renewal = self.renewal.lock().await;
+        let mut kept = self.renewal.lock().await;
         if self.is_recent() {
             return;
         }
         let copy = handle.read(Consistency::Stale, |view| view.plan.is_none().then(|| view.copy())).await;
         let Ok(Some(copy)) = copy else { return };
-        let plan = move || plan::plan(&copy.state, &copy.capacity, copy.view().now, MAX_BINDINGS).waiting;
-        let Ok(waiting) = tokio::task::spawn_blocking(plan).await else { return };
+        let mut cache = std::mem::take(&mut *kept);
+        let plan = move || {
+            let (earlier, limits) = ((&PlannerMemory::default(), &mut cache), PlanLimits::of(MAX_BINDINGS));
+            (plan::plan_again(&copy.state, &copy.capacity, earlier, copy.view().now, limits).waiting, cache)
+        };
+        let Ok((waiting, cache)) = tokio::task::spawn_blocking(plan).await else { return };
+        *kept = cache;
         *self.own.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), Arc::new(waiting)));
     }
 

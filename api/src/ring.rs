@@ -147,7 +147,8 @@ impl Ring {
         self.head.subscribe()
     }
 
-    fn publish(&self, update: Update) {
+    /// Adds events. Returns true if anybody watches.
+    fn publish(&self, update: Update) -> bool {
         let mut buffer = self.buffer.lock().unwrap_or_else(PoisonError::into_inner);
         match update {
             Update::Begin(at) => *buffer = EventBuffer { floor: at, head: at, ..EventBuffer::default() },
@@ -164,6 +165,7 @@ impl Ring {
             }
         }
         self.head.send_replace(Some(buffer.head));
+        self.head.receiver_count() > 0
     }
 }
 
@@ -208,7 +210,7 @@ async fn follow(
     mut changes: broadcast::Receiver<Change>,
     reasons: Arc<Reasons>,
     stop: CancellationToken,
-    publish: impl Fn(Update) -> Option<()>,
+    publish: impl Fn(Update) -> Option<bool>,
 ) {
     'begin: loop {
         let begun = handle.read(Consistency::Stale, move |view| {
@@ -240,9 +242,6 @@ async fn follow(
                 (changes, complete, changed.gone, now, view.state.applied, view.plan.is_none())
             });
             let Ok((receiver, complete, gone, now, applied, has_no_plan)) = read.await else { return };
-            if has_no_plan {
-                reasons.renew_for_later(&handle);
-            }
             changes = receiver;
             if !complete {
                 continue 'begin;
@@ -253,8 +252,9 @@ async fn follow(
             let Ok(copy) = archive::load(&handle, found).await else { continue 'begin };
             let events = events(gone, changed_at.into_iter().zip(copy), head);
             head = applied;
-            if publish(Update::Batch(events, head)).is_none() {
-                return;
+            let Some(is_watched) = publish(Update::Batch(events, head)) else { return };
+            if is_watched && has_no_plan {
+                reasons.renew_for_later(&handle);
             }
         }
     }

@@ -48,7 +48,7 @@ pub fn read(files: &[String], namespace: Option<&Namespace>) -> Result<Vec<Workl
             }
         }
     }
-    if problems.is_empty() { Ok(workloads) } else { Err(Failure::Input(problems)) }
+    if problems.is_empty() { Ok(workloads) } else { Err(first_of(problems)) }
 }
 
 /// Reads the objects of all files, or returns the problems of all files.
@@ -67,7 +67,17 @@ fn read_each<T>(files: &[String], read: impl Fn(&Document) -> Result<T, Vec<Prob
             Err(problem) => problems.push(problem),
         }
     }
-    if problems.is_empty() { Ok(objects) } else { Err(Failure::Input(problems)) }
+    if problems.is_empty() { Ok(objects) } else { Err(first_of(problems)) }
+}
+
+/// Returns the first problems. A generated file repeats one mistake thousands of times.
+fn first_of(mut problems: Vec<String>) -> Failure {
+    const SHOWN: usize = 30;
+    if let Some(more @ 2..) = problems.len().checked_sub(SHOWN) {
+        problems.truncate(SHOWN);
+        problems.push(format!("and {more} more problems"));
+    }
+    Failure::Input(problems)
 }
 
 fn named(workload: &WorkloadObject) -> Namespace {

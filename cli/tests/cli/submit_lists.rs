@@ -76,3 +76,10 @@ fn an_error_in_a_long_list_on_one_line_has_its_column() {
     let column: usize = ran.stderr.split(':').nth(3).unwrap().parse().unwrap();
     assert!((list.rfind("\"memory").unwrap()..=list.find("lots").unwrap()).contains(&column), "{}", ran.stderr);
 }
+
+#[test]
+fn one_mistake_in_many_workloads_does_not_flood_the_terminal() {
+    let wrong = manifests(100).replace("1Gi", "lots");
+    let ran = run_with_input(&Fake::start(answer).url, &["submit", "-f", "-"], wrong.as_bytes());
+    assert_eq!(ran.stderr.lines().skip(30).collect::<Vec<_>>(), ["error: and 70 more problems"]);
+}

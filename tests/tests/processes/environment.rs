@@ -108,14 +108,9 @@ impl TestEnvironment {
     }
 
     /// Starts a role of a test build with variables that change how it acts.
-    pub fn start_as<const N: usize>(
-        &self,
-        acts_as: [(&str, &str); N],
-        name: &str,
-        arguments: &[&str],
-    ) -> anyhow::Result<Program> {
+    pub fn start_as(&self, acts_as: &[(&str, &str)], name: &str, arguments: &[&str]) -> anyhow::Result<Program> {
         let mut command = self.command(arguments);
-        command.envs(acts_as);
+        command.envs(acts_as.iter().copied());
         Program::start(name, command, self.dir.path())
     }
 

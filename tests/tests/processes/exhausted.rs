@@ -43,7 +43,10 @@ fn mapped_bytes(process: &Program) -> anyhow::Result<u64> {
 // Covers: fault 28.
 pub fn files_and_memory(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     let ledger = Ledger::new(test_env);
-    let mut federation = Federation::start(test_env)?;
+    let mut federation = Federation::prepare(test_env, 3)?;
+    // The allocator maps 1 GiB in advance, to which a limit that is set later doesn't apply.
+    federation.coordinator_variables.push(("MIMALLOC_ARENA_RESERVE", "0"));
+    let mut federation = federation.start_all()?;
     let leader = federation.api.leader()? as usize;
     let urls = federation.api.places().to_vec();
     let others = Api::new(urls.iter().enumerate().filter(|(n, _)| n + 1 != leader).map(|(_, u)| u.clone()).collect())?;

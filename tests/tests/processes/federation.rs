@@ -77,6 +77,8 @@ pub struct Federation<'w> {
     pub release: &'static str,
     /// The planted bug of new coordinators, or an empty text.
     pub planted_bug: &'static str,
+    /// Additional environment variables for new coordinators.
+    pub coordinator_variables: Vec<(&'static str, &'static str)>,
 }
 
 /// Creates an identity with the CA in this folder of the test. Returns its folder.
@@ -121,6 +123,7 @@ impl<'w> Federation<'w> {
             coordinator_arguments: vec![],
             release: "today",
             planted_bug: "",
+            coordinator_variables: vec![],
         })
     }
 
@@ -131,11 +134,15 @@ impl<'w> Federation<'w> {
 
     /// Starts a federation whose clusters have the nodes of a given fleet.
     pub fn start_on(test_env: &'w TestEnvironment, fleet: &str) -> anyhow::Result<Self> {
-        let mut federation = Self::prepare_of(test_env, 3, &CLUSTERS, fleet)?;
-        (1..=3).try_for_each(|id| federation.start_coordinator(id))?;
-        (0..CLUSTERS.len()).try_for_each(|place| federation.start_agent(place))?;
-        CLUSTERS.iter().try_for_each(|name| federation.until_cluster(name, "Ready"))?;
-        Ok(federation)
+        Self::prepare_of(test_env, 3, &CLUSTERS, fleet)?.start_all()
+    }
+
+    /// Starts all coordinators and agents, and waits until the clusters are ready.
+    pub fn start_all(mut self) -> anyhow::Result<Self> {
+        (1..=self.seats.len()).try_for_each(|id| self.start_coordinator(id))?;
+        (0..self.agents.len()).try_for_each(|place| self.start_agent(place))?;
+        self.agents.iter().try_for_each(|(name, _)| self.until_cluster(name, "Ready"))?;
+        Ok(self)
     }
 
     /// Returns another client for the coordinators, for another thread.
@@ -170,7 +177,8 @@ impl<'w> Federation<'w> {
         arguments.extend(self.coordinator_arguments.iter().cloned());
         let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
         let acts_as = [("TIDEWATER_PLAYED_RELEASE", self.release), ("TIDEWATER_PLANTED_BUG", self.planted_bug)];
-        let running = self.test_env.start_as(acts_as, &format!("coordinator-{id}"), &arguments)?;
+        let acts_as = [&acts_as[..], &self.coordinator_variables].concat();
+        let running = self.test_env.start_as(&acts_as, &format!("coordinator-{id}"), &arguments)?;
         self.seats[id - 1].running = Some(running);
         Ok(())
     }

@@ -30,7 +30,8 @@ impl ReplicaSettings {
             keep_entries: setup.between(1, 30),
             // A small size, so that a state has many chunks.
             chunk_bytes: setup.between(300, 5_000) as usize,
-            reclaim_after_ms: setup.between(200, 4_000),
+            // Mostly short, because few jobs wait for seconds, and only those that do reclaim.
+            reclaim_after_ms: setup.between(200, 4_000).pow(3) / 4_000_u64.pow(2),
             kept_ended: setup.between(0, 6) as usize,
             lease_ms: LEASE_MS / SPEED,
             limits: limits(setup, hazards),

@@ -277,12 +277,20 @@ impl Simulation {
     }
 
     fn stale_leader(&mut self) {
-        let Some(leader) = self.leader() else { return };
+        // Commands are rare, so a stall at a random time would seldom delay one.
+        if self.dice.faults.chance(700) {
+            self.links.stall_at_command = Some(self.dice.faults.clone());
+        } else if let Some(leader) = self.leader() {
+            self.stall_and_depose(leader, self.dice.faults.clone());
+        }
+    }
+
+    /// Delays a leader's messages to the agents until another replica leads.
+    pub(super) fn stall_and_depose(&mut self, leader: usize, mut random: Random) {
         let me = Process::Replica(leader);
         let agents = (0..AGENTS).map(|n| (me, Process::Agent(n))).collect();
         let peers: Vec<Process> = (0..REPLICAS).filter(|n| *n != leader).map(Process::Replica).collect();
         self.judge.record_fact(self.now_us, &Fact::Fault { what: format!("what {me} says as a leader comes late") });
-        let random = &mut self.dice.faults;
         // Another replica leads within a second. The streams must not time out before that.
         let deposed_us = self.now_us + random.between(100 * MS, 800 * MS);
         let heard_us = deposed_us + random.between(800 * MS, 1_600 * MS);

@@ -14,6 +14,7 @@ use super::clock::{MS, SECOND};
 use super::federation::Simulation;
 use super::process::{AGENTS, Process, REPLICAS};
 use super::queue::SimulationEvent;
+use super::random::Random;
 use super::replicas::ReplicaInbox;
 
 /// The interval at which connections are checked.
@@ -63,6 +64,8 @@ pub(crate) struct Links {
     /// paused agent learns later that its connection is gone. Until then, earlier responses still
     /// count.
     asked: [BTreeSet<(ReplicaId, u64)>; AGENTS],
+    /// The random stream of a fault that stalls the next leader that sends a command.
+    pub stall_at_command: Option<Random>,
     last: u64,
 }
 
@@ -171,9 +174,13 @@ impl Simulation {
             self.queue.add(self.now_us, SimulationEvent::Closed { link: session.0, at_agent: false });
             return;
         }
+        let (replica, is_command) = (link.replica, matches!(message, CoordinatorMessage::Command { .. }));
         link.down.on_the_way.push_back(message);
         link.down.last_us = link.down.last_us.max(self.now_us + self.net.delay(&mut self.dice.network));
         self.queue.add(link.down.last_us, SimulationEvent::Carry { link: session.0, up: false });
+        if let Some(random) = self.links.stall_at_command.take_if(|_| is_command && !self.calm) {
+            self.stall_and_depose(replica, random);
+        }
     }
 
     pub(super) fn carry(&mut self, session: u64, up: bool) {

@@ -14,6 +14,9 @@ use crate::simulation::replicas::entry_digest;
 pub(crate) struct Consensus {
     leaders: BTreeMap<u64, usize>,
     committed: BTreeMap<u64, (u64, u64)>,
+    /// The term in which each index was committed, which can be later than that of its entry. A
+    /// delayed vote can still elect a leader of a term in between, who doesn't need the entry.
+    committed_in: BTreeMap<u64, u64>,
 }
 
 impl Consensus {
@@ -21,7 +24,9 @@ impl Consensus {
         let log = store.log(store.first(), u64::MAX);
         let held: BTreeMap<u64, (u64, u64)> =
             log.iter().map(|entry| (entry.index, (entry.term, entry_digest(entry)))).collect();
-        for (index, entry) in self.committed.range(store.first()..).filter(|(_, (t, _))| *t < term) {
+        for (index, entry) in
+            self.committed.range(store.first()..).filter(|(index, _)| self.committed_in[*index] < term)
+        {
             if held.get(index) != Some(entry) {
                 return Err(format!("the leader of term {term} lacks the committed entry {index} of term {}", entry.0));
             }
@@ -46,6 +51,10 @@ impl Invariant for Consensus {
                 self.complete(*term, store)
             }
             Fact::Committed { replica, index, term, digest } => {
+                self.committed_in.entry(*index).or_insert_with(|| {
+                    let last_led = self.leaders.iter().rfind(|(_, leader)| *leader == replica);
+                    last_led.map_or(*term, |(led, _)| *led.max(term))
+                });
                 let first = *self.committed.entry(*index).or_insert((*term, *digest));
                 if first != (*term, *digest) {
                     return Err(format!(

@@ -25,7 +25,7 @@ type WaitingByUid = Arc<BTreeMap<Uid, Waiting>>;
 #[derive(Debug, Default)]
 pub struct Reasons {
     own: Mutex<Option<(Instant, WaitingByUid)>>,
-    /// What the next plan can reuse. It is locked while that is made.
+    /// The cache for the next plan, locked while that plan is made.
     renewal: tokio::sync::Mutex<PlanCache>,
 }
 

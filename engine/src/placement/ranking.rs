@@ -80,7 +80,7 @@ struct Ranking {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Rankings {
     by_group: BTreeMap<GroupShape, Ranking>,
-    /// What the class in each slot wastes as it is. That is the same for all groups.
+    /// The current waste of the class in each slot, which is the same for all groups.
     wastes: Vec<Option<(ClassHandle, NodeWaste)>>,
 }
 

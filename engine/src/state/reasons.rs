@@ -52,9 +52,9 @@ pub struct Decision {
 /// The numbers of clusters that were evaluated for a decision, and that it does not name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Record)]
 pub struct OmittedClusters {
-    /// Those with a worse score than all that it names.
+    /// The number of feasible clusters that scored worse than the named ones.
     pub feasible: u32,
-    /// Those with an obstacle.
+    /// The number of clusters with an obstacle.
     pub infeasible: u32,
 }
 

@@ -23,7 +23,7 @@ pub struct SubmissionResults {
     pub items: Vec<SubmissionResult>,
 }
 
-/// What has become of one workload of a list.
+/// The result for one workload of a list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SubmissionResult {
@@ -39,7 +39,7 @@ pub struct SubmissionResult {
     /// Why it was rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<Box<Status>>,
-    /// What its submitter should know.
+    /// Warnings for the submitter.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
     /// The workload, if the request asked for objects.

@@ -13,10 +13,10 @@ const SHORTEST_LIST: usize = 10;
 /// The size of a list as JSON, in bytes. It is far below the limit, so that other clients hardly wait.
 const LIST_BYTES: usize = 512 * 1024;
 
-/// What happens to the other workloads if the server rejects one.
+/// The policy for the other workloads if the server rejects one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OnRejection {
-    /// Those before it are submitted.
+    /// The workloads before the rejected one are submitted.
     Stop,
     /// None is submitted.
     SubmitNothing,

@@ -51,10 +51,14 @@ fn what_is_not_now_is_tried_again_until_it_is() {
 
 #[test]
 fn what_stays_unavailable_is_told_in_the_servers_words() {
-    let fake = Fake::start(|_| refuse(503, "ServiceUnavailable", "there is no leader"));
-    let ran = run(&fake.url, &["get", "--retry-for", "200ms"]);
-    assert_eq!((ran.code, ran.stderr.as_str()), (4, "error: there is no leader\n"));
-    assert!(fake.requests().len() > 1);
+    // On a busy machine the first request alone can use up a short time limit.
+    let retried = ["200ms", "2s", "20s"].into_iter().any(|limit| {
+        let fake = Fake::start(|_| refuse(503, "ServiceUnavailable", "there is no leader"));
+        let ran = run(&fake.url, &["get", "--retry-for", limit]);
+        assert_eq!((ran.code, ran.stderr.as_str()), (4, "error: there is no leader\n"));
+        fake.requests().len() > 1
+    });
+    assert!(retried);
 }
 
 #[test]

@@ -118,10 +118,10 @@ impl GuardRecord {
     }
 
     /// Takes the guard's lock. Returns `None` if a guard or another agent holds it.
-    pub fn try_lock(&self) -> io::Result<Option<File>> {
+    pub fn try_lock(&self) -> io::Result<Option<GuardLock>> {
         let file = OpenOptions::new().create(true).truncate(false).write(true).open(self.path("guard.lock"))?;
         match file.try_lock() {
-            Ok(()) => Ok(Some(file)),
+            Ok(()) => Ok(Some(GuardLock(file))),
             Err(TryLockError::WouldBlock) => Ok(None),
             Err(TryLockError::Error(e)) => Err(e),
         }
@@ -193,6 +193,18 @@ impl GuardRecord {
     }
 }
 
+/// The lock on an attempt's record.
+#[derive(Debug)]
+pub struct GuardLock(File);
+
+impl Drop for GuardLock {
+    /// Releases the lock. Closing the file would not: a process that another thread is starting shares it
+    /// until its `exec`.
+    fn drop(&mut self) {
+        let _ = self.0.unlock();
+    }
+}
+
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
@@ -216,5 +228,15 @@ mod tests {
         let now = record.order_stop(Stop { grace_ms: 1, why: StopWhy::Shutdown }).unwrap();
         assert_eq!(now, Stop { grace_ms: 1, why: StopWhy::Order });
         assert_eq!(record.stop().unwrap(), Some(now));
+    }
+
+    #[test]
+    fn a_process_that_is_being_started_does_not_keep_the_lock() {
+        let dir = tempfile::tempdir().unwrap();
+        let record = GuardRecord::at(dir.path());
+        let held = record.try_lock().unwrap().unwrap();
+        let _inherited = held.0.try_clone().unwrap();
+        drop(held);
+        assert!(record.try_lock().unwrap().is_some());
     }
 }

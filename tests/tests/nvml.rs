@@ -395,7 +395,7 @@ fn what_the_driver_counts_against_a_gpu_makes_it_sick_and_a_pending_remap_does_n
     let mut reader = driver.watch();
     reader.until("ok", |r| r.health(0) == &DeviceHealth::Ok);
     for (bad, cause) in [
-        (json!({"ecc_uncorrected": 2}), "uncorrectable ECC errors: 2"),
+        (json!({"ecc_uncorrected": 2, "recovery_action": null}), "uncorrectable ECC errors: 2"),
         (json!({"remapped_rows": [0, 9, 0, 1]}), "row remapping failed"),
         (json!({"recovery_action": 1}), "reset the GPU"),
         (json!({"retired_pages_pending": true}), "page retirement"),

@@ -167,8 +167,10 @@ impl<'n> OpenDevice<'n> {
             let class = classify(xid);
             tracing::warn!(gpu = %self.report.uuid, xid, ?class, "XID");
             self.report.xids.add(xid);
-            if matches!(class, XidClass::Sick(_)) {
-                self.facts.xid = Some(xid);
+            let is_sick = |xid| matches!(classify(xid), XidClass::Sick(_));
+            if is_sick(xid) || (class != XidClass::Harmless && !self.facts.xid.is_some_and(is_sick)) {
+                // The last recovery action is from before this error. The GPU is out until it is read again.
+                (self.facts.xid, self.facts.recovery_action) = (Some(xid), None);
             }
         }
         Ok(())

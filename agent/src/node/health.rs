@@ -12,6 +12,9 @@ pub enum XidClass {
     /// The GPU needs a reset, a reboot or a repair before it can be used again. The text is the
     /// catalog's description.
     Sick(&'static str),
+    /// The error ended a program, but the GPU often needs no repair. The driver's recovery action tells
+    /// whether it does.
+    Contained(&'static str),
     /// The program caused the error or was affected by it, or the GPU repaired itself. The GPU
     /// remains usable.
     Harmless,
@@ -22,8 +25,7 @@ pub enum XidClass {
 /// exclude a GPU.
 ///
 /// Applications cause 13, 31, 43 and 45. 63 records a successful row remap and 92 many corrected
-/// errors, both with the action IGNORE. 94 (contained memory error) only ends its application, but
-/// it is an uncorrectable error, after which `judge` excludes the GPU until it was reset.
+/// errors, both with the action IGNORE.
 pub fn classify(xid: u64) -> XidClass {
     match xid {
         46 => XidClass::Sick("GPU stopped processing"),
@@ -33,7 +35,7 @@ pub fn classify(xid: u64) -> XidClass {
         64 => XidClass::Sick("row remapping failed"),
         74 => XidClass::Sick("NVLink error"),
         79 => XidClass::Sick("GPU has fallen off the bus"),
-        94 => XidClass::Sick("contained memory error"),
+        94 => XidClass::Contained("contained memory error"),
         95 => XidClass::Sick("uncontained memory error"),
         109 => XidClass::Sick("context switch timeout"),
         110 => XidClass::Sick("security fault"),
@@ -42,7 +44,7 @@ pub fn classify(xid: u64) -> XidClass {
         136 => XidClass::Sick("link training failed"),
         140 => XidClass::Sick("unrecovered ECC error"),
         143 => XidClass::Sick("GPU initialization failed"),
-        144..=150 => XidClass::Sick("NVLink error"),
+        144..=150 => XidClass::Contained("NVLink error"),
         155 => XidClass::Sick("NVLink software-defined error"),
         156 => XidClass::Sick("resource retirement"),
         158 => XidClass::Sick("GPU fatal timeout"),
@@ -53,7 +55,7 @@ pub fn classify(xid: u64) -> XidClass {
 /// Returns an XID with the catalog's description.
 pub fn describe_xid(xid: u64) -> String {
     let what = match (classify(xid), xid) {
-        (XidClass::Sick(what), _) => what,
+        (XidClass::Sick(what) | XidClass::Contained(what), _) => what,
         (_, 13) => "graphics engine exception",
         (_, 31) => "GPU memory page fault",
         (_, 32) => "invalid or corrupted push buffer stream",
@@ -89,7 +91,7 @@ pub fn harmful_causes(health: &DeviceHealth) -> Option<String> {
 /// The known facts about a GPU's health. `None` means unknown, which doesn't exclude the GPU.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HealthFacts {
-    /// The last XID since the driver was loaded that makes the GPU unhealthy.
+    /// The last XID since the driver was loaded that makes the GPU unhealthy, or else the last that may.
     pub xid: Option<u64>,
     /// The number of uncorrectable ECC errors since the driver was loaded.
     pub ecc_uncorrectable: Option<u64>,
@@ -111,10 +113,13 @@ pub struct HealthFacts {
 /// reset can wait.
 pub fn judge(facts: &HealthFacts) -> DeviceHealth {
     let mut causes = Vec::new();
-    if let Some(xid) = facts.xid {
+    // A driver that reports no recovery action leaves open whether an error was contained.
+    let needs_no_recovery = facts.recovery_action == Some(0);
+    if let Some(xid) = facts.xid.filter(|xid| !(needs_no_recovery && matches!(classify(*xid), XidClass::Contained(_))))
+    {
         causes.push(describe_xid(xid));
     }
-    if let Some(count @ 1..) = facts.ecc_uncorrectable {
+    if let Some(count @ 1..) = facts.ecc_uncorrectable.filter(|_| !needs_no_recovery) {
         causes.push(format!("uncorrectable ECC errors: {count}"));
     }
     if facts.remap_failed == Some(true) {
@@ -165,7 +170,7 @@ mod tests {
 
     #[test]
     fn xids_that_ask_for_a_reset_take_a_gpu_out() {
-        for xid in [46, 48, 62, 64, 74, 79, 94, 95, 109, 110, 119, 120, 136, 140, 143, 144, 150, 158] {
+        for xid in [46, 48, 62, 64, 74, 79, 95, 109, 110, 119, 120, 136, 140, 143, 158] {
             assert!(matches!(classify(xid), XidClass::Sick(_)), "XID {xid}");
         }
     }
@@ -206,5 +211,23 @@ mod tests {
         assert!(cause(HealthFacts { recovery_action: Some(2), ..HealthFacts::default() }).contains("reboot"));
         assert!(cause(HealthFacts { thermal_slowdown: Some(true), ..HealthFacts::default() }).contains("thermal"));
         assert!(cause(HealthFacts { reset_required: true, ..HealthFacts::default() }).contains("reset"));
+    }
+
+    #[test]
+    fn the_recovery_action_decides_after_a_contained_error() {
+        for xid in [94, 144, 150] {
+            let with = |recovery_action| HealthFacts {
+                xid: Some(xid),
+                ecc_uncorrectable: Some(1),
+                recovery_action,
+                ..HealthFacts::default()
+            };
+            assert_eq!(judge(&with(Some(0))), DeviceHealth::Ok, "XID {xid}");
+            assert!(cause(with(Some(4))).contains("drain and reset"));
+            assert!(cause(with(None)).contains(&format!("XID {xid}")));
+        }
+        assert!(
+            cause(HealthFacts { xid: Some(95), recovery_action: Some(0), ..HealthFacts::default() }).contains("95")
+        );
     }
 }

@@ -52,8 +52,8 @@ impl Table {
         for report in &frame.devices {
             let place = (frame.node.clone(), report.index);
             let fault = |cause, failed| Fault { node: frame.node.clone(), device: report.index, cause, failed };
-            let mut new: Vec<Fault> =
-                self.new_xids(report, &place).map(|xid| fault(describe_xid(xid), false)).collect();
+            let of_xid = |xid| fault(describe_xid(xid), classify(xid) != XidClass::Harmless);
+            let mut new: Vec<Fault> = self.new_xids(report, &place).map(of_xid).collect();
             match harmful_causes(&report.health) {
                 Some(cause) if self.faults.now.insert(place.clone()) => new.push(fault(cause, true)),
                 Some(_) => {}
@@ -84,7 +84,11 @@ impl Table {
             count => self.faults.xids.insert(place.clone(), count),
         };
         let new = report.xids.after(before.unwrap_or(0)).iter().copied();
-        new.filter(|xid| classify(*xid) == XidClass::Harmless)
+        new.filter(|xid| match classify(*xid) {
+            XidClass::Harmless => true,
+            XidClass::Contained(_) => harmful_causes(&report.health).is_none(),
+            XidClass::Sick(_) => false,
+        })
     }
 
     /// Returns the attempts that use a device. A device that was already faulty when it was first

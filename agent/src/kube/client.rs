@@ -127,9 +127,6 @@ fn authority_file(kubeconfig: &Kubeconfig, context: Option<&String>) -> Option<P
 }
 
 fn client(config: &Config, read_timeout: Duration, gate: Option<Arc<Gate>>) -> Result<Client, String> {
-    if config.accept_invalid_certs {
-        return Err("insecure-skip-tls-verify is not supported; give its certificate-authority instead".to_owned());
-    }
     if config.proxy_url.is_some() {
         return Err("proxy-url is not supported; give an address that can be reached without it".to_owned());
     }

@@ -27,6 +27,12 @@ pub(super) fn tls_config(config: &Config) -> Result<ClientConfig, String> {
     let tls = if config.cluster_url.scheme_str() == Some("http") {
         // Such as the address of `kubectl proxy`.
         tls.with_root_certificates(RootCertStore::empty())
+    } else if config.accept_invalid_certs {
+        tracing::warn!(
+            server = %config.cluster_url,
+            "insecure-skip-tls-verify is set: whoever can intercept the connection gets the agent's credentials. Give the cluster's certificate-authority instead"
+        );
+        tls.dangerous().with_custom_certificate_verifier(Arc::new(AnyCertificate(provider)))
     } else if let Some(file) = &config.root_cert_file {
         let authority = RotatingAuthority::read(file.clone(), provider);
         let authority = authority.map_err(|e| format!("its certificate-authority {}: {e}", file.display()))?;
@@ -140,6 +146,55 @@ impl ServerCertVerifier for RotatingAuthority {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.current().supported_verify_schemes()
+    }
+}
+
+/// Accepts every certificate whose key the server has, for `insecure-skip-tls-verify`.
+#[derive(Debug)]
+struct AnyCertificate(Arc<CryptoProvider>);
+
+impl ServerCertVerifier for AnyCertificate {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        rustls::crypto::verify_tls12_signature(
+            message,
+            certificate,
+            signature,
+            &self.0.signature_verification_algorithms,
+        )
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        rustls::crypto::verify_tls13_signature(
+            message,
+            certificate,
+            signature,
+            &self.0.signature_verification_algorithms,
+        )
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.signature_verification_algorithms.supported_schemes()
     }
 }
 

@@ -93,3 +93,13 @@ async fn a_rotated_cluster_ca_is_trusted_as_soon_as_its_file_has_it() {
     std::fs::remove_file(&file).unwrap();
     assert_eq!(request(&client).await.as_deref(), Ok("ok"));
 }
+
+#[tokio::test]
+async fn an_unknown_certificate_is_accepted_only_if_the_kubeconfig_says_so() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = format!("https://{}", serve(Arc::new(Mutex::new(new_authority().1))));
+    let access =
+        |skip: bool| kubeconfig_of(dir.path(), json!({"server": server, "insecure-skip-tls-verify": skip}), json!({}));
+    assert_eq!(request(&connect(&access(true)).await.unwrap()).await.as_deref(), Ok("ok"));
+    assert!(connect(&access(false)).await.is_err());
+}

@@ -158,6 +158,7 @@ fn client(config: &Config, read_timeout: Duration, gate: Option<Arc<Gate>>) -> R
             // Includes connecting, since a TLS handshake has no time limit of its own.
             let response = tokio::time::timeout(read_timeout, response).await;
             let response = response.map_err(|_| BoxError::from(ServerSilent(read_timeout)))??;
+            super::retry_after::note(response.headers());
             Ok::<_, BoxError>(response.map(|body| TimedBody::new(body, read_timeout)))
         }
     };

@@ -87,10 +87,10 @@ pub(super) async fn send(client: &Client, request: http::Request<Vec<u8>>) -> Re
     let mut refusal: Refusal = serde_json::from_slice(&text).unwrap_or_default();
     refusal.code = Some(head.status.as_u16());
     refusal.message.get_or_insert_with(|| String::from_utf8_lossy(&text).trim().chars().take(200).collect());
-    let header = head.headers.get(http::header::RETRY_AFTER).and_then(|value| value.to_str().ok()?.trim().parse().ok());
+    let header = super::retry_after::of(&head.headers);
     match (Failure::from(refusal), header) {
-        (Failure::Refused { code, message, .. }, Some(seconds)) => {
-            Err(Failure::Refused { code, message, retry_after: Some(Duration::from_secs(seconds)) })
+        (Failure::Refused { code, message, .. }, Some(asked)) => {
+            Err(Failure::Refused { code, message, retry_after: Some(asked) })
         }
         (failure, _) => Err(failure),
     }

@@ -20,6 +20,7 @@ mod http;
 pub mod leadership;
 mod objects;
 mod offer;
+mod retry_after;
 pub mod review;
 mod store;
 mod summary;
@@ -36,5 +37,6 @@ pub use feed::run;
 pub(crate) use follow::{Encoding, Followed, Selection, WatchEvent, WatchUpdate, follow};
 pub(crate) use http::Failure;
 pub(crate) use offer::{own_name, shared_product};
+pub(crate) use retry_after::with_retry_after;
 
 pub(crate) use protocol::kubernetes::GPU;

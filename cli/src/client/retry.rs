@@ -17,6 +17,8 @@ const ONE_TRY: Duration = Duration::from_secs(15);
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 /// The maximum pause between retries.
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// The maximum pause that a server can request.
+const LONGEST_RETRY_AFTER: Duration = Duration::from_secs(32);
 
 /// The addresses of a federation, and the one that responded last.
 #[derive(Debug, Clone)]
@@ -224,15 +226,12 @@ fn failed_try<T>(server: &Url, e: &reqwest::Error) -> TryOutcome<T> {
     TryOutcome::Failed { error: unreachable(server, cause), pause: None, arrived: !e.is_connect() }
 }
 
-/// Returns the delay that an overloaded server requests, within limits. Other statuses are retried
-/// earlier: an election takes less than a second, which is the smallest delay that the header can
-/// express.
+/// Returns the delay that a server requests, within limits. Unless it is overloaded, one second counts as
+/// no request: an election takes less, but the header can't express that.
 fn retry_after(response: &Response) -> Option<Duration> {
-    if response.status() != StatusCode::TOO_MANY_REQUESTS {
-        return None;
-    }
     let seconds: u64 = response.headers().get("retry-after")?.to_str().ok()?.trim().parse().ok()?;
-    Some(Duration::from_secs(seconds).clamp(FIRST_PAUSE, LONGEST_PAUSE * 5))
+    let is_meant = seconds > 1 || response.status() == StatusCode::TOO_MANY_REQUESTS;
+    is_meant.then(|| Duration::from_secs(seconds).clamp(FIRST_PAUSE, LONGEST_RETRY_AFTER))
 }
 
 /// Returns the texts of `Warning: 299 - "text"` headers, the format of Kubernetes.

@@ -62,6 +62,16 @@ fn what_stays_unavailable_is_told_in_the_servers_words() {
 }
 
 #[test]
+fn a_server_is_left_alone_for_as_long_as_it_asks() {
+    for code in [429, 503] {
+        let fake = Fake::start(move |_| Answer::Whole(code, vec!["retry-after: 30".into()], String::new()));
+        // The next request would be due after the time limit.
+        let ran = run(&fake.url, &["get", "--retry-for", "12s"]);
+        assert_eq!((ran.code, fake.requests().len()), (4, 1), "{ran:?}");
+    }
+}
+
+#[test]
 fn a_refusal_is_final_and_its_kind_decides_the_exit_code() {
     for (code, reason, exit) in
         [(400, "BadRequest", 2), (422, "Invalid", 2), (403, "Forbidden", 1), (404, "NotFound", 3), (500, "Internal", 1)]

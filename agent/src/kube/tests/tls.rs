@@ -1,4 +1,4 @@
-//! A certificate authority that is replaced while the agent runs.
+//! Connections to the API server: its certificates, and the delays that it asks for.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener};
@@ -102,4 +102,19 @@ async fn an_unknown_certificate_is_accepted_only_if_the_kubeconfig_says_so() {
         |skip: bool| kubeconfig_of(dir.path(), json!({"server": server, "insecure-skip-tls-verify": skip}), json!({}));
     assert_eq!(request(&connect(&access(true)).await.unwrap()).await.as_deref(), Ok("ok"));
     assert!(connect(&access(false)).await.is_err());
+}
+
+#[tokio::test]
+async fn the_delay_that_the_server_asks_for_reaches_the_sender_of_a_request() {
+    let dir = tempfile::tempdir().unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let cluster = json!({"server": format!("http://{}", listener.local_addr().unwrap())});
+    std::thread::spawn(move || {
+        let (mut tcp, _) = listener.accept().unwrap();
+        assert!(tcp.read(&mut [0; 4096]).unwrap() > 0);
+        tcp.write_all(b"HTTP/1.1 429 Too Many Requests\r\nretry-after: 16\r\ncontent-length: 0\r\n\r\n").unwrap();
+    });
+    let client = connect(&kubeconfig_of(dir.path(), cluster, json!({}))).await.unwrap();
+    let (response, delay) = crate::kube::with_retry_after(request(&client)).await;
+    assert_eq!((response.is_err(), delay.map(|delay| delay.as_secs())), (true, Some(16)));
 }

@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use super::kinds::Kind;
-use crate::kube::with_causes;
+use crate::kube::{with_causes, with_retry_after};
 use request_limit::{RequestLimit, RequestPermit};
 
 /// The number of objects in one page of a list.
@@ -126,15 +126,19 @@ impl ApiClient {
         self.send_with(self.permit().await, request).await
     }
 
-    /// Sends a request with a permit that the caller has acquired.
+    /// Sends a request with a permit that the caller has acquired. An error is returned only after the
+    /// delay that the server asks for, so that no caller retries earlier.
     pub(super) async fn send_with<T>(
         &self,
         permit: RequestPermit,
         request: impl Future<Output = kube::Result<T>>,
     ) -> Result<T, RequestError> {
         let sent = Instant::now();
-        let response = tokio::time::timeout(self.timeout, request).await;
+        let (response, delay) = with_retry_after(tokio::time::timeout(self.timeout, request)).await;
         permit.release(sent.elapsed());
+        if let (Ok(Err(_)), Some(delay)) = (&response, delay) {
+            tokio::time::sleep(delay).await;
+        }
         match response {
             Ok(Ok(response)) => Ok(response),
             Ok(Err(kube::Error::Api(status))) => Err(RequestError::Rejected(status)),

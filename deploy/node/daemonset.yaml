@@ -27,10 +27,20 @@ spec:
       # The runtime of NVIDIA's container toolkit adds its library and devices to the container,
       # without a host path or privileges.
       runtimeClassName: nvidia
-      nodeSelector:
-        nvidia.com/gpu.present: "true"
+      # The GPU operator sets the first label, and GPU feature discovery the second.
+      affinity:
+        nodeAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            nodeSelectorTerms:
+              - matchExpressions:
+                  - {key: nvidia.com/gpu.present, operator: In, values: ["true"]}
+              - matchExpressions:
+                  - {key: nvidia.com/gpu.product, operator: Exists}
+      # GPUs are measured whichever jobs their node is kept for.
       tolerations:
         - key: nvidia.com/gpu
+          operator: Exists
+        - effect: NoSchedule
           operator: Exists
       # Only root can access the kubelet's socket and its folder. The container runs as root without
       # capabilities, so it can open files of root, but change nothing.

@@ -94,7 +94,7 @@ fn install(test_env: &TestEnvironment, kubectl: &Kubectl<'_>, gpus: &Gpus) -> an
     });
     kubectl.give(&["create", "-f", "-"], &[class])?;
     let product = "nvidia.com/gpu.product=NVIDIA-H100-80GB-HBM3";
-    kubectl.run(&["label", "node", NODE_NAME, "nvidia.com/gpu.present=true", product])?;
+    kubectl.run(&["label", "node", NODE_NAME, product])?;
     // The last folder has a load balancer, which isn't available here. Only its acceptance is
     // checked.
     for part in ["coordinator", "agent", "node", "outside"] {

@@ -10,7 +10,7 @@ use smol_str::SmolStr;
 
 /// An invalid name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("invalid {kind} name {text:?}: {cause} (a name has 1 to {max} characters of a-z, 0-9 and '-'{dots}, and starts and ends with a letter or digit)", max = MAX_NAME, dots = if *.dots { " or '.'" } else { "" })]
+#[error("invalid {kind} name {text:?}: {cause} (a name has 1 to {max} characters of a-z, 0-9 and '-'{dots}, and starts and ends with a letter or digit)", dots = if *.dots { " or '.'" } else { "" })]
 pub struct BadName {
     /// The kind of object that was named.
     pub kind: &'static str,
@@ -20,17 +20,21 @@ pub struct BadName {
     pub cause: &'static str,
     /// True if names of this kind may have dots.
     pub dots: bool,
+    /// The longest name of this kind.
+    pub max: usize,
 }
 
 /// The longest name, in bytes: the limit of DNS labels in Kubernetes.
 pub const MAX_NAME: usize = 63;
+/// The longest name of a node: the limit of DNS names.
+const MAX_NODE_NAME: usize = 253;
 
-fn check_name(kind: &'static str, text: &str, dots: bool) -> Result<(), BadName> {
-    let bad = |cause| Err(BadName { kind, text: text.chars().take(80).collect(), cause, dots });
+fn check_name(kind: &'static str, text: &str, dots: bool, max: usize) -> Result<(), BadName> {
+    let bad = |cause| Err(BadName { kind, text: text.chars().take(80).collect(), cause, dots, max });
     if text.is_empty() {
         return bad("it is empty");
     }
-    if text.len() > MAX_NAME {
+    if text.len() > max {
         return bad("it is too long");
     }
     let letter = |c: u8| c.is_ascii_lowercase() || c.is_ascii_digit();
@@ -45,6 +49,9 @@ fn check_name(kind: &'static str, text: &str, dots: bool) -> Result<(), BadName>
 
 macro_rules! name {
     ($(#[$doc:meta])* $name:ident, $kind:literal, dots: $dots:literal) => {
+        name!($(#[$doc])* $name, $kind, dots: $dots, max: MAX_NAME);
+    };
+    ($(#[$doc:meta])* $name:ident, $kind:literal, dots: $dots:literal, max: $max:expr) => {
         $(#[$doc])*
         #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
         #[serde(transparent)]
@@ -53,7 +60,7 @@ macro_rules! name {
         impl $name {
             /// Checks and converts a text.
             pub fn new(text: impl AsRef<str>) -> Result<Self, BadName> {
-                check_name($kind, text.as_ref(), $dots)?;
+                check_name($kind, text.as_ref(), $dots, $max)?;
                 Ok(Self(text.as_ref().into()))
             }
 
@@ -103,7 +110,7 @@ name!(
     ClusterName, "cluster", dots: false);
 name!(
     /// A node within its cluster.
-    NodeName, "node", dots: true);
+    NodeName, "node", dots: true, max: MAX_NODE_NAME);
 name!(
     /// A geographic region, such as `eu-west`.
     Region, "region", dots: false);

@@ -74,7 +74,8 @@ fn nonsense_names_the_node_and_the_field() {
     let error = node(json!({"status": {"allocatable": {"nvidia.com/gpu": "5000"}}})).unwrap_err();
     assert_eq!(error, "node gpu-0: status.allocatable.nvidia.com/gpu: 5000 GPUs; a node has at most 1024");
     assert!(node(json!({"status": {"allocatable": {"cpu": ["4"]}}})).is_err());
-    assert!(node(json!({"metadata": {"name": "a".repeat(64)}})).unwrap_err().contains("too long"));
+    assert!(node(json!({"metadata": {"name": "a".repeat(253)}})).is_ok());
+    assert!(node(json!({"metadata": {"name": "a".repeat(254)}})).unwrap_err().contains("too long"));
 }
 
 fn pod(spec: Value, status: Value) -> Option<PodSummary> {

@@ -4,7 +4,7 @@
 use protocol::kubernetes::{BadQuantity, Quantity, Round};
 use serde_json::Value;
 
-use super::objects::{Amounts, Container, ContainerStatus, PodObject};
+use super::objects::{Amounts, Container, ContainerStatus, PodObject, PodStatus};
 
 pub(super) use protocol::kubernetes::Takes;
 
@@ -43,15 +43,16 @@ pub(super) fn of_pod(pod: &PodObject) -> Result<Takes, BadAmount> {
     let status = pod.status.as_ref();
     let statuses = status.and_then(|s| s.container_statuses.as_deref()).unwrap_or_default();
     let init_statuses = status.and_then(|s| s.init_container_statuses.as_deref()).unwrap_or_default();
+    let is_infeasible = status.is_some_and(has_infeasible_resize);
 
     let mut running = vec![];
     for container in spec.containers.iter().flatten() {
-        running.push(of_container(container, statuses, "containers")?);
+        running.push(of_container(container, statuses, "containers", is_infeasible)?);
     }
     let mut starting = vec![];
     for container in spec.init_containers.iter().flatten() {
         let stays = container.restart_policy.as_deref() == Some("Always");
-        starting.push((of_container(container, init_statuses, "initContainers")?, stays));
+        starting.push((of_container(container, init_statuses, "initContainers", is_infeasible)?, stays));
     }
     let mut all = Takes::together(running, starting);
     // Requests of the pod as a whole replace those of its containers.
@@ -67,9 +68,21 @@ pub(super) fn of_pod(pod: &PodObject) -> Result<Takes, BadAmount> {
     }
 }
 
+/// Returns true if the kubelet will never give a pod the requests that it was changed to.
+fn has_infeasible_resize(status: &PodStatus) -> bool {
+    let mut pending = status.conditions.iter().flatten().filter(|condition| condition.kind == "PodResizePending");
+    pending.any(|condition| condition.reason.as_deref() == Some("Infeasible"))
+        || status.resize.as_deref() == Some("Infeasible")
+}
+
 /// Returns a container's requests, or its current amounts where these are higher: it may be being
-/// resized.
-fn of_container(container: &Container, statuses: &[ContainerStatus], kind: &str) -> Result<Takes, BadAmount> {
+/// resized. If the resize is infeasible, only the current amounts count.
+fn of_container(
+    container: &Container,
+    statuses: &[ContainerStatus],
+    kind: &str,
+    is_infeasible: bool,
+) -> Result<Takes, BadAmount> {
     let name = &container.name;
     let field = |what: &str| format!("{what}[{name}].resources.requests");
     let mut requests = match container.resources.as_ref().and_then(|r| r.requests.as_ref()) {
@@ -78,6 +91,9 @@ fn of_container(container: &Container, statuses: &[ContainerStatus], kind: &str)
     };
     if let Some(status) = statuses.iter().find(|status| status.name == *name) {
         let has = status.resources.as_ref().and_then(|r| r.requests.as_ref());
+        if is_infeasible && (has.is_some() || status.allocated_resources.is_some()) {
+            requests = Takes::default();
+        }
         for amounts in has.into_iter().chain(&status.allocated_resources) {
             requests = requests.most(&takes(amounts, Round::Up, &field("status"))?);
         }

@@ -216,7 +216,7 @@ pub(super) struct NodeStatus {
     pub conditions: Option<Vec<Condition>>,
 }
 
-/// A condition of a node.
+/// A condition of a node or a pod.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Condition {
@@ -268,6 +268,9 @@ pub(super) struct Requirements {
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct PodStatus {
     pub phase: Option<String>,
+    pub conditions: Option<Vec<Condition>>,
+    /// The state of a resize before Kubernetes 1.33, which has conditions for it.
+    pub resize: Option<String>,
     pub container_statuses: Option<Vec<ContainerStatus>>,
     pub init_container_statuses: Option<Vec<ContainerStatus>>,
 }

@@ -177,3 +177,16 @@ fn a_pod_is_kept_by_name_where_its_kubelet_may_name_it() {
     // A pod with a share of a GPU requests no GPU.
     assert_eq!(named(0, attempt), (Some("ns/p".into()), 0, true));
 }
+
+#[test]
+fn an_infeasible_resize_takes_nothing() {
+    let cpu = |reason: &str| {
+        let spec = json!({"containers": [{"name": "a", "resources": {"requests": {"cpu": "1000"}}}]});
+        let status = json!({
+            "conditions": [{"type": "PodResizePending", "status": "True", "reason": reason}],
+            "containerStatuses": [{"name": "a", "resources": {"requests": {"cpu": "2"}}}],
+        });
+        pod(spec, status).unwrap().takes.unwrap().cpu_milli
+    };
+    assert_eq!((cpu("Infeasible"), cpu("Deferred")), (2_000, 1_000_000));
+}

@@ -15,6 +15,8 @@
 //! | | | certificates can be revoked |
 //! | | | a copy of a submission brings no deleted workload back after the date has jumped |
 //! | | | lists of submissions; decisions count the clusters that they don't name |
+//! | 3 | 0.2.0 | manifests that autoscale, tolerate taints or come with other objects; `placement.clusters` |
+//! | | | other clusters are tried for missing objects; a limit on all free retries |
 
 use std::fmt;
 
@@ -30,7 +32,7 @@ impl Level {
     /// The first level.
     pub const FIRST: Self = Self(1);
     /// The highest level that this release supports.
-    pub const LATEST: Self = Self(2);
+    pub const LATEST: Self = Self(3);
 }
 
 impl Default for Level {

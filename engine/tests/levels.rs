@@ -17,7 +17,7 @@ use record::Record;
 use crate::support::histories::History;
 use crate::support::operations::{draining, lending, stretching};
 
-const LEVELS: [Level; 2] = [Level(1), Level(2)];
+const LEVELS: [Level; 3] = [Level(1), Level(2), Level(3)];
 /// The number of commands between two hashes.
 const EVERY: usize = 10;
 

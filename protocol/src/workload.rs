@@ -3,6 +3,7 @@
 
 mod check;
 mod native;
+mod placement;
 mod ray_version;
 mod secrets;
 mod tokens;
@@ -13,15 +14,16 @@ use record::Record;
 use serde::{Deserialize, Serialize};
 
 use crate::data::{DataKey, DataUri};
-use crate::ids::{DataName, GroupName, Region, WorkloadName, Zone};
+use crate::ids::{DataName, GroupName, WorkloadName};
 use crate::pool::PoolPath;
-use crate::resources::{Cpu, Gpus, Memory, Money, Resources, Span};
+use crate::resources::{Cpu, Gpus, Memory, Resources, Span};
 use crate::sku::{self, Sku};
 
 pub use native::{
     MAX_NATIVE, NativeGang, NativeManifest, POOL_LABEL, PRIORITY_ANNOTATION, is_native, native_kind, without_server,
     workload_of,
 };
+pub use placement::{PlacementSpec, RegionSpec, Spread, Wanted, ZoneSpec};
 pub use ray_version::RAY_WITH_TOKENS;
 pub use secrets::{MAX_SECRETS, SecretUse};
 pub use tokens::{MAX_TOKEN_LIFE, MAX_TOKENS, MIN_TOKEN_LIFE, TOKEN_FILE, TOKEN_LIFE, TokenUse, token_variable};
@@ -284,32 +286,6 @@ fn default_group() -> GroupName {
     GroupName::new("workers").expect("a constant name is valid")
 }
 
-/// The constraints and preferences for a workload's placement.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, Record)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct PlacementSpec {
-    /// Regions that are required or preferred.
-    #[serde(default)]
-    pub regions: RegionSpec,
-    /// Zones that are required or preferred.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub zones: ZoneSpec,
-    /// Whether members run on separate nodes.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub spread: Spread,
-    /// Another workload of its namespace. This one is placed only in the cluster where the other
-    /// one is, or was last.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub same_cluster_as: Option<WorkloadName>,
-    /// The highest price of all its GPUs together for an hour, in the fleet's currency.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub max_cost_per_hour: Option<Money>,
-    /// True if its pods may run only on the chosen nodes, even if the cluster's own scheduler would
-    /// prefer others.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub pin: bool,
-}
-
 /// Data that a workload reads, written as `{name: imagenet}` or `{uri: "s3://corpus/v7"}`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Record)]
 #[serde(try_from = "DataNeedFields", into = "DataNeedFields")]
@@ -352,66 +328,6 @@ impl From<DataNeed> for DataNeedFields {
             DataKey::Uri(uri) => (None, Some(uri)),
         };
         Self { name, uri, require: need.require }
-    }
-}
-
-/// Whether the members of a group run on separate nodes. Different groups of a workload may still
-/// share nodes.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Record)]
-#[serde(rename_all = "lowercase")]
-pub enum Spread {
-    /// Members are packed onto few nodes, so as to leave the most useful free capacity to others.
-    #[default]
-    None,
-    /// Each member of a group needs its own node.
-    Nodes,
-}
-
-impl Spread {
-    /// Returns how many members of one group may use a node with enough free capacity for
-    /// `members`.
-    pub fn most(self, members: u64) -> u64 {
-        match self {
-            Spread::None => members,
-            Spread::Nodes => members.min(1),
-        }
-    }
-}
-
-/// Preferred and required regions.
-pub type RegionSpec = Wanted<Region>;
-
-/// Preferred and required zones of nodes.
-pub type ZoneSpec = Wanted<Zone>;
-
-/// Preferred and required locations of one kind.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Record)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Wanted<T> {
-    /// Locations that are preferred if they have enough free capacity, the best first.
-    #[serde(default = "Vec::new")]
-    pub prefer: Vec<T>,
-    /// The only locations that are allowed. If empty, all are.
-    #[serde(default = "Vec::new")]
-    pub require: Vec<T>,
-}
-
-impl<T> Default for Wanted<T> {
-    fn default() -> Self {
-        Self { prefer: vec![], require: vec![] }
-    }
-}
-
-impl<T: PartialEq> Wanted<T> {
-    /// Returns true if this location is allowed. `None` stands for an unknown location.
-    pub fn allow(&self, place: Option<&T>) -> bool {
-        self.require.is_empty() || place.is_some_and(|place| self.require.contains(place))
-    }
-
-    /// Returns the location's index in the preferences, or their number if it isn't preferred.
-    pub fn rank(&self, place: Option<&T>) -> usize {
-        let found = place.and_then(|place| self.prefer.iter().position(|wanted| wanted == place));
-        found.unwrap_or(self.prefer.len())
     }
 }
 

@@ -2,6 +2,7 @@
 //! here, and stored in the log unchanged.
 
 mod check;
+mod clusters;
 mod native;
 mod placement;
 mod ray_version;
@@ -19,6 +20,7 @@ use crate::pool::PoolPath;
 use crate::resources::{Cpu, Gpus, Memory, Resources, Span};
 use crate::sku::{self, Sku};
 
+pub use clusters::ClusterSpec;
 pub use native::{
     MAX_NATIVE, NativeGang, NativeManifest, POOL_LABEL, PRIORITY_ANNOTATION, is_native, native_kind, without_server,
     workload_of,

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use clap::ValueEnum;
 use protocol::api::{API_VERSION, Metadata, WorkloadObject};
 use protocol::data::DataKey;
-use protocol::ids::{GroupName, Region, WorkloadName, Zone};
+use protocol::ids::{ClusterName, GroupName, Region, WorkloadName, Zone};
 use protocol::pool::PoolPath;
 use protocol::resources::{Cpu, Gpus, Memory, Money, Span};
 use protocol::sku::Sku;
 use protocol::workload::{
-    BatchSpec, DataNeed, Dependency, GroupSpec, HeadSpec, OnClusterLoss, PlacementSpec, RaySpec, RegionSpec, RetrySpec,
-    SparkSpec, Spread, WorkloadSpec, ZoneSpec,
+    BatchSpec, ClusterSpec, DataNeed, Dependency, GroupSpec, HeadSpec, OnClusterLoss, PlacementSpec, RaySpec,
+    RegionSpec, RetrySpec, SparkSpec, Spread, WorkloadSpec, ZoneSpec,
 };
 
 use crate::args::Global;
@@ -74,6 +74,15 @@ pub struct Inline {
     /// The priority in the queue; higher ones go first [default: 0]
     #[arg(long, value_name = "N", requires = "name", conflicts_with = "file", allow_negative_numbers = true)]
     priority: Option<i32>,
+    /// Run only in these clusters
+    #[arg(long, value_name = "CLUSTER", requires = "name", conflicts_with = "file", value_delimiter = ',')]
+    cluster: Vec<ClusterName>,
+    /// Prefer these clusters
+    #[arg(long, value_name = "CLUSTER", requires = "name", conflicts_with = "file", value_delimiter = ',')]
+    prefer_cluster: Vec<ClusterName>,
+    /// Never run in these clusters
+    #[arg(long, value_name = "CLUSTER", requires = "name", conflicts_with = "file", value_delimiter = ',')]
+    avoid_cluster: Vec<ClusterName>,
     /// Run only in these regions
     #[arg(long, value_name = "REGION", requires = "name", conflicts_with = "file", value_delimiter = ',')]
     region: Vec<Region>,
@@ -197,6 +206,11 @@ impl Inline {
                 spread: self.spread.map_or(Spread::None, Spread::from),
                 max_cost_per_hour: self.max_cost_per_hour,
                 pin: self.pin,
+                clusters: ClusterSpec {
+                    require: self.cluster.clone(),
+                    prefer: self.prefer_cluster.clone(),
+                    avoid: self.avoid_cluster.clone(),
+                },
             },
             data: self.reads(),
             retries: RetrySpec { limit: self.retries.unwrap_or(0), ..RetrySpec::default() },

@@ -65,6 +65,7 @@ pub fn sentence(obstacle: &Obstacle) -> String {
         | Obstacle::NoPrice { .. }
         | Obstacle::ElsewhereThan { .. }
         | Obstacle::NoCopy { .. }
+        | Obstacle::WrongCluster { .. }
         | Obstacle::OtherSharing { .. }
         | Obstacle::BeyondEntitlement(_)) => other.to_string(),
         Obstacle::Avoided(Avoided { until, attempt, .. }) => {

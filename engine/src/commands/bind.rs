@@ -90,6 +90,9 @@ fn check_cluster(workload: &Workload, cluster: &Cluster) -> Result<(), String> {
     if !spec.secrets.is_empty() && !cluster.info.secrets {
         return Err(format!("cluster {name} does not provide secrets"));
     }
+    if !spec.placement.clusters.allow(name) {
+        return Err(format!("the workload does not accept cluster {name}"));
+    }
     if !spec.placement.regions.allow(Some(&cluster.info.region)) {
         return Err(format!("cluster {name} is in region {}, which the workload does not accept", cluster.info.region));
     }

@@ -27,7 +27,11 @@ pub(crate) fn unmet_requirement(
     framework: Framework,
 ) -> Option<Obstacle> {
     let spec = requirements.spec;
-    let regions = &spec.placement.regions;
+    let (clusters, regions) = (&spec.placement.clusters, &spec.placement.regions);
+    if !clusters.allow(&info.name) {
+        let required = if clusters.avoid.contains(&info.name) { vec![] } else { clusters.require.clone() };
+        return Some(Obstacle::WrongCluster { required });
+    }
     if !regions.allow(Some(&info.region)) {
         return Some(Obstacle::WrongRegion { region: info.region.clone(), required: regions.require.clone() });
     }
@@ -105,6 +109,7 @@ pub(crate) fn is_permanent(obstacle: &Obstacle) -> bool {
     matches!(
         obstacle,
         Obstacle::WrongRegion { .. }
+            | Obstacle::WrongCluster { .. }
             | Obstacle::WrongZone { .. }
             | Obstacle::NoRuntime { .. }
             | Obstacle::NoFence

@@ -14,9 +14,11 @@ use crate::state::reasons::ScoreTerm;
 /// ones.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Score {
+    /// The index of the cluster in the workload's preferences.
+    cluster: u64,
     /// Data that would be read from elsewhere, in coarse steps (`requirements`).
     data: u64,
-    /// The index of the cluster's region in the workload's preferences.
+    /// The index of the cluster's region in the preferences.
     region: u64,
     /// The same for the least preferred zone of its nodes.
     zone: u64,
@@ -70,6 +72,7 @@ impl Score {
         let nodes = || rows().filter_map(|row| target.node(*row));
         let exactly = kinds.sum();
         Self {
+            cluster: placement.clusters.rank(&info.name) as u64,
             data: remote_data.map_or(0, data_step),
             region: placement.regions.rank(Some(&info.region)) as u64,
             zone: nodes().map(|node| placement.zones.rank(node.zone.as_ref()) as u64).max().unwrap_or(0),
@@ -101,6 +104,7 @@ impl Score {
         let kinds = kinds.into_iter().filter(|(_, micro)| milli(*micro) != 0);
         let kinds = kinds.map(|(kind, micro)| term(kind, milli(micro), "gpu-milli"));
         let terms = [
+            (self.cluster > 0).then(|| count("cluster", self.cluster, "")),
             self.remote_data.map(|data| count("data-elsewhere", data.0 / 1024, "Gi")),
             Some(count("region", self.region, "")),
             (self.zone > 0).then(|| count("zone", self.zone, "")),

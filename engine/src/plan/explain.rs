@@ -442,6 +442,7 @@ fn cure(candidate: &Candidate, now: UnixMs) -> Option<String> {
         Obstacle::NoCapacityYet => format!("{cluster} reports its capacity"),
         Obstacle::StaleCapacity { .. } => format!("{cluster} reports its current capacity"),
         Obstacle::WrongRegion { region, .. } => format!("{region} is added to its required regions"),
+        Obstacle::WrongCluster { .. } => format!("spec.placement.clusters allows {cluster}"),
         Obstacle::WrongZone { zones, .. } => match zones.first() {
             Some(zone) => format!("{zone} is added to its required zones"),
             None => format!(

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use protocol::data::DataKey;
-use protocol::ids::{Namespace, PoolName, Region, Uid, UnixMs, WorkloadKey, WorkloadName};
+use protocol::ids::{ClusterName, Namespace, PoolName, Region, Uid, UnixMs, WorkloadKey, WorkloadName};
 use protocol::resources::Money;
 use protocol::workload::{Framework, GroupNeed, Preemptible};
 
@@ -37,6 +37,8 @@ pub(crate) struct EquivalenceClass {
     pub(crate) framework: Option<Framework>,
     pub(crate) cluster: ClusterRequirements,
     pub(crate) regions: Vec<Region>,
+    /// The clusters that it requires, and those that it avoids.
+    pub(crate) clusters: [Vec<ClusterName>; 2],
     pub(crate) gang: Vec<GroupNeed>,
     /// Its cost limit per hour.
     pub(crate) max_cost: Option<Money>,
@@ -70,6 +72,7 @@ impl EquivalenceClass {
                 manifests: spec.manifest.is_some(),
             },
             regions: spec.placement.regions.require.clone(),
+            clusters: [spec.placement.clusters.require.clone(), spec.placement.clusters.avoid.clone()],
             gang: spec.gang(),
             max_cost: spec.placement.max_cost_per_hour,
             companion: spec.placement.same_cluster_as.clone().map(|name| (namespace.clone(), name)),

@@ -266,6 +266,12 @@ pub enum Obstacle {
     /// now, and nothing else there would do.
     #[serde(rename = "beyondPart")]
     BeyondEntitlement(Shortfall),
+    /// The workload requires other clusters, or avoids this one.
+    #[n(30, level = 3)]
+    WrongCluster {
+        /// The required clusters; empty if this one is avoided.
+        required: Vec<ClusterName>,
+    },
 }
 
 /// Where copies of data are. Only the first few places are named.

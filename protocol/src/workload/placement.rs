@@ -3,7 +3,7 @@
 use record::Record;
 use serde::{Deserialize, Serialize};
 
-use super::is_default;
+use super::{ClusterSpec, is_default};
 use crate::ids::{Region, WorkloadName, Zone};
 use crate::resources::Money;
 
@@ -31,6 +31,10 @@ pub struct PlacementSpec {
     /// prefer others.
     #[serde(default, skip_serializing_if = "is_default")]
     pub pin: bool,
+    /// Clusters that are required, preferred or avoided.
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[n(6, default, level = 3)]
+    pub clusters: ClusterSpec,
 }
 
 /// Whether the members of a group run on separate nodes. Different groups of a workload may still

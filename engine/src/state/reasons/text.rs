@@ -64,6 +64,12 @@ impl fmt::Display for Obstacle {
             Obstacle::WrongRegion { region, required } => {
                 write!(f, "is in {region}; {} is required", list(required, " or "))
             }
+            Obstacle::WrongCluster { required } if required.is_empty() => {
+                f.write_str("is avoided by the workload (spec.placement.clusters)")
+            }
+            Obstacle::WrongCluster { required } => {
+                write!(f, "the workload requires {} (spec.placement.clusters)", list(required, " or "))
+            }
             Obstacle::WrongZone { zones, required } if zones.is_empty() => {
                 write!(f, "its nodes have no zone labels; {} is required", list(required, " or "))
             }

@@ -111,7 +111,7 @@ fn gang(view: &View<'_>, query: &CapacityParams, nodes: u32) -> GangFit {
         .flat_map(|c| &c.nodes)
         .filter(|n| match &query.sku {
             Some(_) => n.sku == query.sku,
-            None => n.sku.as_ref().is_none_or(|sku| !sku.is_slice()),
+            None => n.sku.as_ref().is_none_or(Sku::is_whole_gpu),
         })
         .map(|n| n.total.gpus())
         .max();

@@ -276,6 +276,7 @@ pub fn nodes(view: &View<'_>, cluster: &ClusterName, limit: usize) -> Vec<NodeSt
                 sku: node.sku.clone(),
                 zone: node.zone.clone(),
                 state: node.state,
+                taints: node.taints().iter().map(ToString::to_string).collect(),
                 source: node.source,
                 sharing: node.sharing,
                 devices: of(DeviceState::Held, held)

@@ -168,7 +168,7 @@ pub fn by_key(view: &View<'_>, cluster: &Cluster) -> BTreeMap<SupplyKey, Supply>
         supply.gpus.sick += sick;
         supply.gpus.foreign += foreign;
         supply.gpus.held += all.saturating_sub(unheld + ghosts + sick + foreign);
-        if placeable && node.state == NodeState::Ready {
+        if placeable && node.state == NodeState::Ready && node.taints().is_empty() {
             supply.free += free;
             supply.gpus.free += unheld;
         }

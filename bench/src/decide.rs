@@ -90,6 +90,7 @@ fn need(rng: &mut ChaCha8Rng) -> GroupNeed {
         skus: if one_model && milli > 0 { vec![Sku::from_driver(sku)] } else { vec![] },
         spread: Spread::None,
         zones: Default::default(),
+        constraints: None,
     }
 }
 

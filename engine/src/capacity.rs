@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use protocol::capacity::{NodeState, Sharing, Source};
+use protocol::capacity::{ANY_PODS, NodeState, Sharing, Source};
 use protocol::ids::{ClusterName, CommandNumber, NodeName, Zone};
+use protocol::kubernetes::{NodeTraits, Taint};
 use protocol::resources::Resources;
 use protocol::sku::Sku;
 
@@ -111,6 +112,12 @@ pub struct NodeCapacity {
     pub sku: Option<Sku>,
     /// Its zone, if known.
     pub zone: Option<Zone>,
+    /// Its taints, labels and extended resources, if it is a Kubernetes node.
+    pub traits: Option<Arc<NodeTraits>>,
+    /// The most pods that it runs, or [`ANY_PODS`].
+    pub max_pods: u16,
+    /// The number of pods that can be added, or [`ANY_PODS`].
+    pub free_pods: u16,
     /// Whether it accepts members.
     pub state: NodeState,
     /// Where the information about its devices comes from.
@@ -138,6 +145,11 @@ pub struct NodeCapacity {
 }
 
 impl NodeCapacity {
+    /// Returns the taints that members must tolerate.
+    pub fn taints(&self) -> &[Taint] {
+        self.traits.as_ref().map_or(&[], |traits| &traits.taints)
+    }
+
     /// Returns the number of devices that are entirely free.
     pub fn whole_devices(&self) -> u64 {
         let shared: u64 = self.shares.iter().map(|left| u64::from(*left)).sum();
@@ -150,6 +162,9 @@ impl NodeCapacity {
             name,
             sku,
             zone: None,
+            traits: None,
+            max_pods: ANY_PODS,
+            free_pods: ANY_PODS,
             state: NodeState::Ready,
             source,
             sharing: Sharing::Any,

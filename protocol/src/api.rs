@@ -349,6 +349,9 @@ pub struct NodeStatus {
     pub zone: Option<Zone>,
     /// Whether it accepts members.
     pub state: NodeState,
+    /// Its taints, such as `sku=gpu:NoSchedule`. Only members that tolerate them are placed there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub taints: Vec<String>,
     /// The source of its device data.
     pub source: Source,
     /// The sharing mode of its devices.

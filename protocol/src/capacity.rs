@@ -6,18 +6,22 @@
 //! is counted exactly once: by the coordinator, or in the frame.
 
 use std::fmt;
+use std::sync::Arc;
 
 use record::schema::{Field, Shape};
 use record::{Fault, Reader, Record, Schema, Writer};
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{CommandNumber, NodeName, Zone};
+use crate::kubernetes::NodeTraits;
 use crate::sku::Sku;
 
 /// The activity value for unknown. Values of 0 to 100 are percent.
 pub const ACTIVITY_UNKNOWN: u8 = 255;
 /// The memory value for unknown.
 pub const MEMORY_UNKNOWN: u32 = u32::MAX;
+/// The number of pods on a node that has no limit.
+pub const ANY_PODS: u16 = u16::MAX;
 /// The largest number of nodes in a cluster.
 pub const MAX_NODES: usize = 250_000;
 
@@ -41,7 +45,7 @@ pub enum Source {
 pub enum NodeState {
     /// It accepts members.
     Ready,
-    /// It is cordoned, not ready, or tainted.
+    /// It is cordoned or not ready. Frames also have this state for tainted nodes ([`Columns::state_of`]).
     Cordoned,
     /// Its readings are too old. It is shown, but never used for placements.
     Stale,
@@ -178,9 +182,42 @@ pub struct Columns {
     pub memory_used_mib: Vec<u32>,
     /// By device: the thousandths that are left for more shares if some are allocated, else 0.
     pub left_milli: Vec<u16>,
+    /// The distinct traits, to which `node_traits` refers.
+    #[n(17, default)]
+    #[serde(default)]
+    pub traits: Vec<Arc<NodeTraits>>,
+    /// The node's traits: 0 if they are unknown, else their index in `traits` + 1. This and the following
+    /// columns are empty outside Kubernetes.
+    #[n(18, default)]
+    #[serde(default)]
+    pub node_traits: Vec<u16>,
+    /// The most pods, or [`ANY_PODS`].
+    #[n(19, default)]
+    #[serde(default)]
+    pub max_pods: Vec<u16>,
+    /// The number of pods that can be added, or [`ANY_PODS`].
+    #[n(20, default)]
+    #[serde(default)]
+    pub free_pods: Vec<u16>,
 }
 
 impl Columns {
+    /// Returns the traits of a row's node, if they are known.
+    pub fn traits_of(&self, row: usize) -> Option<&Arc<NodeTraits>> {
+        named(&self.traits, *self.node_traits.get(row)?)
+    }
+
+    /// Returns the state of a row's node. Agents send a node as cordoned if it has taints, for coordinators
+    /// that know nothing of those, and send its taints only if nothing else closes it.
+    pub fn state_of(&self, row: usize) -> NodeState {
+        match self.state[row] {
+            NodeState::Cordoned if self.traits_of(row).is_some_and(|traits| !traits.taints.is_empty()) => {
+                NodeState::Ready
+            }
+            state => state,
+        }
+    }
+
     /// Returns the GPU model of a row's node.
     pub fn sku_of(&self, row: usize) -> Option<&Sku> {
         named(&self.skus, self.sku[row])
@@ -331,6 +368,10 @@ pub struct Delta {
     pub memory_moved_mib: Changes<i32>,
     /// By device.
     pub left_milli: Changes<u16>,
+    /// By node.
+    #[n(9, default)]
+    #[serde(default)]
+    pub free_pods: Changes<u16>,
 }
 
 /// A frame of a cluster's capacity stream.

@@ -1,10 +1,16 @@
-//! Resource requests of pods, in Kubernetes' notation and added up by its rules. Agents use them to
-//! count running pods, the coordinator to read manifests, so both get the same result.
+//! Resource requests and scheduling constraints of pods, by Kubernetes' rules. Agents use them for
+//! running pods and nodes, the coordinator to read manifests, so both get the same result.
 
+mod names;
 mod quantity;
+mod scheduling;
 mod takes;
 
+pub use names::{is_dns_name, is_extended, is_label_key, is_label_value, is_other_accelerator};
 pub use quantity::{BadQuantity, Quantity, Round};
+pub use scheduling::{
+    LabelOperator, LabelRequirement, Mismatch, NodeTraits, PodConstraints, REPORTED_LABELS, Taint, Toleration,
+};
 pub use takes::Takes;
 
 /// The resource by which NVIDIA's device plugin offers whole GPUs. GPU nodes often have a taint

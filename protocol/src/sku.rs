@@ -13,6 +13,8 @@ use record::Record;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
+use crate::kubernetes::is_other_accelerator;
+
 /// The canonical name of a GPU model, such as `H100`, `A100-80GB` or, for a MIG slice,
 /// `H100-MIG-1g.10gb`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
@@ -93,6 +95,9 @@ impl Sku {
         if let Some((gpu, profile)) = slices::split(text) {
             return Ok(Self::parse(gpu)?.slice(&profile));
         }
+        if let Some(accelerator) = Self::of_resource(text) {
+            return Ok(accelerator);
+        }
         let wanted = plain(text);
         for (name, aliases) in MODELS {
             if plain(name) == wanted || aliases.iter().any(|a| plain(a) == wanted) {
@@ -130,6 +135,21 @@ impl Sku {
     /// Returns the model of a MIG slice of this GPU. `profile` is a result of [`mig_profile`].
     pub fn slice(&self, profile: &str) -> Self {
         Self(format!("{}{}{profile}", self.0, slices::SEPARATOR).into())
+    }
+
+    /// Returns the model of another vendor's accelerators, which is the name of their resource.
+    pub fn of_resource(resource: &str) -> Option<Self> {
+        is_other_accelerator(resource).then(|| Self(resource.into()))
+    }
+
+    /// Returns the resource of another vendor's accelerator, or `None` for NVIDIA's GPUs.
+    pub fn resource(&self) -> Option<&str> {
+        Some(self.as_str()).filter(|name| is_other_accelerator(name))
+    }
+
+    /// Returns true for a whole GPU of NVIDIA. Only those go to workloads that name no model.
+    pub fn is_whole_gpu(&self) -> bool {
+        !self.is_slice() && self.resource().is_none()
     }
 
     /// Returns true if it is a MIG slice.

@@ -10,12 +10,14 @@ mod secrets;
 mod tokens;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use record::Record;
 use serde::{Deserialize, Serialize};
 
 use crate::data::{DataKey, DataUri};
 use crate::ids::{DataName, GroupName, WorkloadName};
+use crate::kubernetes::PodConstraints;
 use crate::pool::PoolPath;
 use crate::resources::{Cpu, Gpus, Memory, Resources, Span};
 use crate::sku::{self, Sku};
@@ -396,13 +398,22 @@ pub struct GroupNeed {
     /// The required and preferred zones of its members.
     #[serde(default, skip_serializing_if = "is_default")]
     pub zones: ZoneSpec,
+    /// The demands of a manifest on the nodes of its members.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[n(6, default, level = 3)]
+    pub constraints: Option<Arc<PodConstraints>>,
 }
 
 impl GroupNeed {
+    /// Returns true if it would rather have the first of its GPU models than the others.
+    pub fn prefers_models(&self) -> bool {
+        !self.skus.is_empty() && !self.constraints.as_ref().is_some_and(|constraints| constraints.has_equal_models)
+    }
+
     /// Returns true if the group can use this GPU model. Without a list of models it accepts any
-    /// whole GPU, but no MIG slice.
+    /// whole GPU, but no MIG slice or other accelerator.
     pub fn accepts(&self, sku: &Sku) -> bool {
-        if self.skus.is_empty() { !sku.is_slice() } else { self.skus.contains(sku) }
+        if self.skus.is_empty() { sku.is_whole_gpu() } else { self.skus.contains(sku) }
     }
 }
 
@@ -474,6 +485,11 @@ impl WorkloadSpec {
         workers.filter(|g| g.least() < g.most()).map(|g| (&g.name, g.least(), g.most()))
     }
 
+    /// Returns the demands of a group's pods on their nodes.
+    pub fn constraints_of(&self, group: &GroupName) -> Option<Arc<PodConstraints>> {
+        self.manifest.as_ref()?.gang()?.groups.iter().find(|need| need.name == *group)?.constraints.clone()
+    }
+
     /// Returns the gang: all groups with the members that start together. They all start in one
     /// cluster, or not at all.
     pub fn gang(&self) -> Vec<GroupNeed> {
@@ -484,6 +500,7 @@ impl WorkloadSpec {
             skus: vec![],
             spread: self.placement.spread,
             zones: self.placement.zones.clone(),
+            constraints: None,
         };
         let group = |g: &GroupSpec| GroupNeed {
             name: g.name.clone(),
@@ -492,6 +509,7 @@ impl WorkloadSpec {
             skus: g.gpu.clone(),
             spread: self.placement.spread,
             zones: self.placement.zones.clone(),
+            constraints: None,
         };
         let native = self.manifest.as_ref().and_then(NativeManifest::gang);
         match (&self.ray, &self.spark, &self.batch) {

@@ -112,6 +112,7 @@ pub(crate) fn gang(pod: &Pod) -> Vec<GroupNeed> {
         skus: if pod.devices == 0 { vec![] } else { pod.models.iter().map(|m| Sku::from_driver(m)).collect() },
         spread: Spread::None,
         zones: Default::default(),
+        constraints: None,
     }]
 }
 

@@ -25,6 +25,7 @@ pub(crate) const WHOLE_MILLI: u16 = 1000;
 /// The resources of one attempt on one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Allocation {
+    pub members: usize,
     pub cpu_milli: u64,
     pub memory_mib: u64,
     pub devices: Vec<DeviceShare>,
@@ -59,6 +60,7 @@ impl Allocations {
         for member in &assignment.members {
             let Some(placement) = order.placement.iter().find(|p| p.group == member.group) else { continue };
             let allocation = nodes.entry(member.node.clone()).or_default();
+            allocation.members += 1;
             allocation.cpu_milli = allocation.cpu_milli.saturating_add(placement.each.cpu_milli);
             allocation.memory_mib = allocation.memory_mib.saturating_add(placement.each.memory_mib);
             let milli = share(placement.each.gpu_milli).unwrap_or(WHOLE_MILLI);

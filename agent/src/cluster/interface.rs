@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use protocol::control::{AgentMessage, AttemptState, ClusterInfo, CoordinatorMessage, LaunchOrder};
 use protocol::ids::{AttemptId, CommandNumber, GroupName, MonotonicMs, NodeName, ReplicaId, Zone};
+use protocol::kubernetes::NodeTraits;
 use protocol::node::NodeClosed;
 use protocol::resources::Resources;
 use protocol::sku::Sku;
@@ -45,8 +46,12 @@ pub struct ClusterNode {
     pub cpu_milli: u64,
     /// Allocatable memory, in MiB.
     pub memory_mib: u64,
+    /// The most pods that it runs.
+    pub max_pods: u16,
     /// Its zone, from its label.
     pub zone: Option<Zone>,
+    /// Its taints, labels and extended resources.
+    pub traits: NodeTraits,
     /// Why it accepts no new members. `None` if it does.
     pub closed: Option<String>,
     /// Which of its other devices are ignored, and why. `None` if there are none.
@@ -67,6 +72,10 @@ pub struct NodePods {
     /// If claims allocate the node's devices: the devices of its [`ByClaims`](super::ByClaims) that
     /// a claim holds, with the attempt. The units above include them.
     pub claimed: BTreeMap<Box<str>, Option<AttemptId>>,
+    /// The number of all pods.
+    pub count: usize,
+    /// The number of pods with an attempt label, by attempt.
+    pub counts: BTreeMap<AttemptId, usize>,
 }
 
 /// The name of a pod.

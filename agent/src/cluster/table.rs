@@ -12,7 +12,7 @@ mod row;
 
 use std::collections::BTreeMap;
 
-use protocol::capacity::{Columns, DeviceState, NodeState, Sharing, Source};
+use protocol::capacity::{ANY_PODS, Columns, DeviceState, NodeState, Sharing, Source};
 use protocol::control::{GroupPlacement, LaunchOrder};
 use protocol::ids::{AttemptId, MonotonicMs, NodeName};
 use protocol::node::{DriverState, Holders, NodeFrame};
@@ -276,6 +276,7 @@ impl Table {
             state: NodeState::Ready,
             free_cpu_milli: 0,
             free_memory_mib: 0,
+            free_pods: ANY_PODS,
         });
         self.generation += 1;
         self.reset_changes();
@@ -329,6 +330,11 @@ impl Table {
             let foreign = of.foreign(&self.allocations);
             cpu = cpu.saturating_sub(foreign.cpu_milli);
             memory = memory.saturating_sub(foreign.memory_mib);
+            let free_pods = of.free_pods(self.allocations.on(&at.name));
+            if at.free_pods != free_pods {
+                at.free_pods = free_pods;
+                self.changed.free_pods.mark(row);
+            }
         }
         if at.free_cpu_milli != cpu {
             at.free_cpu_milli = cpu;
@@ -372,8 +378,8 @@ impl Table {
 
     /// Returns the values of a row for a delta.
     pub(crate) fn node_values(&self, row: usize) -> NodeValues {
-        let Row { state, free_cpu_milli, free_memory_mib, .. } = self.rows[row];
-        NodeValues { state, free_cpu_milli, free_memory_mib }
+        let Row { state, free_cpu_milli, free_memory_mib, free_pods, .. } = self.rows[row];
+        NodeValues { state, free_cpu_milli, free_memory_mib, free_pods }
     }
 
     /// Returns the values of a device for a delta.
@@ -398,6 +404,14 @@ impl Table {
             columns.state.push(row.state);
             columns.free_cpu_milli.push(row.free_cpu_milli);
             columns.free_memory_mib.push(row.free_memory_mib);
+        }
+        if self.has_all_nodes() {
+            let mut known = BTreeMap::new();
+            for (row, of) in self.rows.iter().map(|row| (row, row.kubernetes.as_ref())) {
+                columns.node_traits.push(place(of.map(|of| &of.traits), &mut known, &mut columns.traits));
+                columns.max_pods.push(of.map_or(ANY_PODS, |of| of.max_pods));
+                columns.free_pods.push(row.free_pods);
+            }
         }
         columns.device_state = self.devices.iter().map(|d| d.state).collect();
         columns.activity = self.devices.iter().map(|d| d.activity).collect();

@@ -98,6 +98,7 @@ impl Uplink {
             state: changes(&changed.state, |row| table.node_values(row).state),
             free_cpu_milli: changes(&changed.free_cpu_milli, |row| table.node_values(row).free_cpu_milli),
             free_memory_mib: changes(&changed.free_memory_mib, |row| table.node_values(row).free_memory_mib),
+            free_pods: changes(&changed.free_pods, |row| table.node_values(row).free_pods),
             device_state: changes(&changed.device_state, |at| table.device_values(at).state),
             activity: changes(&changed.activity, |at| table.device_values(at).activity),
             memory_moved_mib: changes(&changed.memory_used_mib, |at| {

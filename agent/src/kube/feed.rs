@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use kube::Client;
+use protocol::kubernetes::Toleration;
 use tokio::sync::mpsc::error::SendError;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval};
@@ -28,6 +29,7 @@ const QUEUED_UPDATES: usize = 1024;
 /// true, and then everything at once.
 pub async fn run(
     client: Client,
+    tolerations: Vec<Toleration>,
     inbox: mpsc::Sender<KubernetesInput>,
     enabled: watch::Receiver<bool>,
     stop: CancellationToken,
@@ -36,7 +38,7 @@ pub async fn run(
     let (pod_updates, pods) = mpsc::channel(QUEUED_UPDATES);
     let (slice_updates, slices) = mpsc::channel(QUEUED_UPDATES);
     let (claim_updates, claims) = mpsc::channel(QUEUED_UPDATES);
-    let (store, freshness, last_error) = (Store::default(), Freshness::default(), String::new());
+    let (store, freshness, last_error) = (Store::tolerating(tolerations), Freshness::default(), String::new());
     let feed = Feed { nodes, pods, slices, claims, inbox, enabled, store, freshness, last_error, reported_lost: false };
     tokio::select! {
         biased;

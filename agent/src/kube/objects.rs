@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
 
-use protocol::kubernetes::ZONE;
+use protocol::kubernetes::{REPORTED_LABELS, ZONE, is_extended};
 use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::Value;
@@ -77,6 +77,8 @@ pub(super) struct Labels {
     pub attempt: Option<String>,
     /// The number of units per device, by the resource's name without the suffix of shared ones.
     pub replicas: BTreeMap<Box<str>, String>,
+    /// The labels of a node by which the planner selects it.
+    pub reported: BTreeMap<String, String>,
 }
 
 /// The label with a pod's attempt.
@@ -88,8 +90,11 @@ impl<'de> Deserialize<'de> for Labels {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
         let mut labels = Labels::default();
         let resource = |label: &str| label.strip_suffix(REPLICAS).filter(|resource| is_gpu(resource)).map(Box::from);
-        let wanted = |label: &str| matches!(label, PRODUCT | ZONE | ATTEMPT) || resource(label).is_some();
+        let wanted = |label: &str| label == ATTEMPT || REPORTED_LABELS.contains(&label) || resource(label).is_some();
         for (label, value) in entries::<_, String>(d, wanted)? {
+            if let Some(value) = value.as_ref().filter(|_| REPORTED_LABELS.contains(&&*label)) {
+                labels.reported.insert(label.to_string(), value.clone());
+            }
             match (&*label, resource(&label), value) {
                 (PRODUCT, _, value) => labels.product = value,
                 (ZONE, _, value) => labels.zone = value,
@@ -107,19 +112,24 @@ impl<'de> Deserialize<'de> for Labels {
 pub(super) struct Amounts {
     pub cpu: Option<Value>,
     pub memory: Option<Value>,
-    /// The resources by which NVIDIA's device plugin offers GPUs, and parts and slices of them.
+    pub pods: Option<Value>,
+    /// The resources by which device plugins offer accelerators, and parts and slices of them.
     pub gpus: Vec<(Box<str>, Value)>,
+    /// The other extended resources.
+    pub extended: Vec<(Box<str>, Value)>,
 }
 
 impl<'de> Deserialize<'de> for Amounts {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
         let mut amounts = Amounts::default();
-        let wanted = |resource: &str| matches!(resource, "cpu" | "memory") || is_gpu(resource);
+        let wanted = |resource: &str| matches!(resource, "cpu" | "memory" | "pods") || is_extended(resource);
         for (resource, value) in entries::<_, Value>(d, wanted)? {
             match (&*resource, value) {
                 ("cpu", value) => amounts.cpu = value,
                 ("memory", value) => amounts.memory = value,
-                (_, Some(value)) => amounts.gpus.push((resource, value)),
+                ("pods", value) => amounts.pods = value,
+                (name, Some(value)) if is_gpu(name) => amounts.gpus.push((resource, value)),
+                (_, Some(value)) => amounts.extended.push((resource, value)),
                 _ => {}
             }
         }

@@ -8,14 +8,17 @@
 //! | the same, with renamed resources | `nvidia.com/gpu.shared` | the plain product; `nvidia.com/gpu.replicas` |
 //! | MIG slices of one profile (strategy `single`) | `nvidia.com/gpu` | the product ends in `-MIG-1g.10gb` |
 //! | MIG slices of several profiles (`mixed`) | `nvidia.com/mig-1g.10gb` | the GPU's own product |
+//! | accelerators of another vendor | its own, such as `amd.com/gpu`, which is also the model | |
 //!
 //! Slices can be divided into parts too. Time-slicing and MPS look alike. Of several kinds on a
-//! node, only one counts: GPUs before slices, then the one with the most units. A log message names
+//! node, only one counts: GPUs before slices before other accelerators, then the one with the most units. A log message names
 //! the others.
+
+use std::cmp::Reverse;
 
 use protocol::capacity::Sharing;
 pub(super) use protocol::kubernetes::PRODUCT;
-use protocol::kubernetes::SLICE;
+use protocol::kubernetes::{SLICE, is_other_accelerator};
 use protocol::sku::{Sku, mig_profile};
 
 use super::GPU;
@@ -27,10 +30,10 @@ const RENAMED: &str = ".shared";
 /// The suffix of the product if the resource is not renamed.
 const SHARED: &str = "-SHARED";
 
-/// True if this resource stands for GPUs, or for slices or parts of them.
+/// True if this resource stands for GPUs or other accelerators, or for slices or parts of them.
 pub(super) fn is_gpu(resource: &str) -> bool {
     let own = own_name(resource);
-    own == GPU || own.starts_with(SLICE)
+    own == GPU || own.starts_with(SLICE) || is_other_accelerator(resource)
 }
 
 /// A node's GPUs, as they are offered.
@@ -56,7 +59,9 @@ pub(super) fn offer(labels: Option<&Labels>, units: &[(Box<str>, u64)]) -> Resul
         }
     }
     // The first by name among equals.
-    kinds.sort_by(|a, b| (a.slices, b.units, &a.resource).cmp(&(b.slices, a.units, &b.resource)));
+    kinds.sort_by_key(|kind| {
+        (is_other_accelerator(&kind.resource), kind.slices, Reverse(kind.units), kind.resource.clone())
+    });
     let mut kinds = kinds.into_iter();
     let offer = kinds.next().unwrap_or(Offer::whole(0));
     uncounted.extend(kinds.map(|kind| format!("{} of {} (only {} counts)", kind.units, kind.resource, offer.resource)));
@@ -109,6 +114,9 @@ fn product(labels: Option<&Labels>) -> Option<Sku> {
 }
 
 fn sku(labels: Option<&Labels>, offer: &Offer) -> Option<Sku> {
+    if let Some(accelerator) = Sku::of_resource(&offer.resource) {
+        return Some(accelerator);
+    }
     let product = product(labels)?;
     match own_name(&offer.resource).strip_prefix(SLICE) {
         Some(profile) => mig_profile(profile).map(|profile| product.slice(&profile)),

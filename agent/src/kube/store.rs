@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use protocol::ids::{AttemptId, NodeName};
+use protocol::kubernetes::Toleration;
 
 use super::amounts::Takes;
 use super::dra::{ClaimObject, DeviceStore, SliceObject};
@@ -76,7 +77,15 @@ impl NodeUsage {
             let gpus = PodGpus { attempt: *attempt, gpus: gpus(takes) };
             (name.clone(), gpus)
         });
-        NodePods { others: self.others.of(resource), attempts, named: named.collect(), claimed: BTreeMap::new() }
+        let counts = self.attempts.iter().map(|(attempt, (count, _))| (*attempt, *count)).collect();
+        NodePods {
+            others: self.others.of(resource),
+            attempts,
+            named: named.collect(),
+            claimed: BTreeMap::new(),
+            count: self.pods,
+            counts,
+        }
     }
 }
 
@@ -110,9 +119,16 @@ pub(super) struct Store {
     device_notes: BTreeMap<NodeName, String>,
     /// Messages for the log.
     warnings: Vec<String>,
+    /// The tolerations that the agent gives to all pods.
+    tolerations: Vec<Toleration>,
 }
 
 impl Store {
+    /// Creates a store that leaves out the taints that all pods of attempts tolerate.
+    pub fn tolerating(tolerations: Vec<Toleration>) -> Self {
+        Self { tolerations, ..Self::default() }
+    }
+
     /// Applies an update of nodes.
     pub fn nodes(&mut self, update: WatchUpdate<Result<ClusterNode, String>>) {
         match update {
@@ -206,7 +222,10 @@ impl Store {
         Some(self.devices.add_to(node, pods, |uid| self.pods.get(uid)?.attempt))
     }
 
-    fn put_node(&mut self, key: Key, node: Result<ClusterNode, String>) {
+    fn put_node(&mut self, key: Key, mut node: Result<ClusterNode, String>) {
+        if let Ok(node) = &mut node {
+            node.traits.taints.retain(|taint| !self.tolerations.iter().any(|toleration| toleration.tolerates(taint)));
+        }
         if self.nodes.get(&key) == Some(&node) {
             return;
         }

@@ -2,13 +2,15 @@
 
 use std::borrow::Cow;
 
+use protocol::capacity::ANY_PODS;
 use protocol::ids::{AttemptId, NodeName, Zone};
-use protocol::kubernetes::{Round, ZONE};
+use protocol::kubernetes::{NodeTraits, Quantity, Round, Taint, ZONE};
+use serde_json::Value;
 
 use super::GPU;
 use super::amounts::{Takes, of_pod, takes};
 use super::follow::{Encoding, Followed, Selection};
-use super::objects::{NodeObject, PodObject, Taint};
+use super::objects::{NodeObject, PodObject};
 use super::offer::{NodeOffer, offer};
 use crate::cluster::{ClusterNode, PodName};
 
@@ -65,9 +67,14 @@ impl Followed for PodObject {
     }
 }
 
-/// Taints that the pods of attempts tolerate: Kubernetes itself adds a toleration for the devices
-/// that a pod requests (`ExtendedResourceToleration`).
-const TOLERATED: [&str; 1] = [GPU];
+/// Prefixes of the taints with which Kubernetes and autoscalers take a node out of service. Pods that
+/// tolerate every taint are not meant to start there.
+const CLOSING_TAINTS: [&str; 4] = [
+    "node.kubernetes.io/",
+    "node.cloudprovider.kubernetes.io/",
+    "ToBeDeletedByClusterAutoscaler",
+    "karpenter.sh/disrupt",
+];
 
 /// Fails with the reason why the node can't be in the capacity table.
 pub(super) fn node(object: &NodeObject) -> Result<ClusterNode, String> {
@@ -91,7 +98,31 @@ pub(super) fn node(object: &NodeObject) -> Result<ClusterNode, String> {
         (Some(devices), Some(zone)) => Some(format!("{devices}; {zone}")),
         (devices, zone) => devices.or(zone),
     };
-    Ok(ClusterNode { name, sku, offer, cpu_milli, memory_mib, zone, closed, passed_over })
+    let allocatable = status.and_then(|s| s.allocatable.as_ref());
+    let max_pods = allocatable.and_then(|amounts| units(amounts.pods.as_ref()?));
+    let max_pods = max_pods.and_then(|pods| u16::try_from(pods).ok()).unwrap_or(ANY_PODS);
+    let extended = allocatable.iter().flat_map(|amounts| &amounts.extended);
+    let traits = NodeTraits {
+        // Coordinators take a closed node with taints for one that only those close.
+        taints: if closed.is_some() { vec![] } else { taints(object).filter(|taint| taint.key != GPU).collect() },
+        labels: object.metadata.labels.as_ref().map(|labels| labels.reported.clone()).unwrap_or_default(),
+        resources: extended.filter_map(|(resource, value)| Some((resource.to_string(), units(value)?))).collect(),
+    };
+    Ok(ClusterNode { name, sku, offer, cpu_milli, memory_mib, max_pods, zone, traits, closed, passed_over })
+}
+
+fn units(amount: &Value) -> Option<u64> {
+    Quantity::of_json(Some(amount)).ok()??.whole(Round::Down).ok()
+}
+
+/// Returns the taints that keep pods away.
+fn taints(object: &NodeObject) -> impl Iterator<Item = Taint> {
+    let all = object.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+    all.filter(|taint| matches!(&*taint.effect, "NoSchedule" | "NoExecute")).map(|taint| Taint {
+        key: taint.key.clone(),
+        value: taint.value.clone().unwrap_or_default(),
+        effect: taint.effect.clone(),
+    })
 }
 
 /// Returns the reason why a node takes no new pods.
@@ -109,10 +140,8 @@ fn closed(object: &NodeObject) -> Option<String> {
         }
         None => return Some("its kubelet has not reported that it is ready".to_owned()),
     }
-    let excludes = |t: &&Taint| matches!(&*t.effect, "NoSchedule" | "NoExecute") && !TOLERATED.contains(&&*t.key);
-    let taint = spec.and_then(|s| s.taints.as_deref()).unwrap_or_default().iter().find(excludes)?;
-    let value = taint.value.as_ref().map_or_else(String::new, |value| format!("={value}"));
-    Some(format!("it has the taint {}{value}:{}, which pods of workloads do not tolerate", taint.key, taint.effect))
+    let taint = taints(object).find(|taint| CLOSING_TAINTS.iter().any(|prefix| taint.key.starts_with(prefix)))?;
+    Some(format!("it has the taint {taint}"))
 }
 
 /// A live pod on a node.

@@ -68,10 +68,11 @@ pub async fn prepare(mut config: Config) -> Result<PreparedAgent, StartError> {
         let client = kube::connect_behind(&access, leadership.gate()).await?;
         let (cluster, namespace) = (&config.cluster.name, settings.own_namespace.clone());
         let certificate = CertificateRecord::new(client.clone(), &namespace, cluster, &settings.federation);
+        let tolerations = settings.tolerations.clone();
         let runtime = AnyRuntime::Kubernetes(KubernetesRuntime::new(client.clone(), settings, told));
         let ((said, capacity), (tell, told)) = (mpsc::channel(KUBERNETES_INBOX), watch::channel(false));
         let reviewer = listener.is_some().then(|| Arc::new(Reviewer::new(client.clone(), tokens)));
-        tasks.spawn(kube::run(client, said, told, stop.clone()));
+        tasks.spawn(kube::run(client, tolerations, said, told, stop.clone()));
         if let Some(endpoint) = &listener {
             tasks.spawn(nodes::refuse_all(endpoint.clone(), refusing_nodes.clone()));
         }

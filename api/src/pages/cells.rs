@@ -12,7 +12,7 @@ pub fn node(node: &NodeStatus) -> Markup {
             span.name title=(node_title(node)) {
                 (node.name)
                 @match node.state {
-                    NodeState::Ready => {}
+                    NodeState::Ready => { @for taint in &node.taints { " " small { (taint) } } }
                     NodeState::Cordoned => { " " small { "cordoned" } }
                     NodeState::Stale => { " " small { "stale" } }
                 }

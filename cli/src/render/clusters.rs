@@ -102,7 +102,7 @@ fn node_row(node: &NodeStatus, wide: bool) -> Vec<(String, Tone)> {
         .collect();
     let mut cells = vec![
         cell(&node.name),
-        state(node.state),
+        state(node),
         known(node.sku.as_ref()),
         cell(node.devices.len()),
         cell(count(DeviceState::Free)),
@@ -124,8 +124,9 @@ fn node_row(node: &NodeStatus, wide: bool) -> Vec<(String, Tone)> {
     cells
 }
 
-fn state(state: NodeState) -> (String, Tone) {
-    match state {
+fn state(node: &NodeStatus) -> (String, Tone) {
+    match node.state {
+        NodeState::Ready if !node.taints.is_empty() => (format!("Tainted({})", node.taints.join(",")), Tone::Pending),
         NodeState::Ready => ("Ready".into(), Tone::Good),
         NodeState::Cordoned => ("Cordoned".into(), Tone::Pending),
         NodeState::Stale => ("Stale".into(), Tone::Bad),

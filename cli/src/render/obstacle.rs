@@ -1,6 +1,6 @@
 //! Short descriptions of obstacles. The figures are in other columns of the table.
 
-use engine::reasons::Obstacle;
+use engine::reasons::{ExcludedNodes, Obstacle};
 use engine::state::Avoided;
 use protocol::ids::Zone;
 use protocol::workload::{Spread, native_kind};
@@ -16,6 +16,10 @@ fn on_own_node(spread: Spread) -> &'static str {
 
 fn in_zones(zones: &[Zone]) -> String {
     if zones.is_empty() { String::new() } else { format!(" in {}", named(zones)) }
+}
+
+fn after(excluded: &Option<ExcludedNodes>) -> String {
+    excluded.as_ref().map(|excluded| format!("; {excluded}")).unwrap_or_default()
 }
 
 fn named<T: ToString>(all: &[T]) -> String {
@@ -45,11 +49,14 @@ pub fn sentence(obstacle: &Obstacle) -> String {
             let accepted = named(accepted);
             format!("has none of the models that {group} accepts: {accepted}")
         }
-        Obstacle::TooSmall { group, needs, holds, spread, zones } => {
+        Obstacle::TooSmall { group, needs, holds, spread, zones, excluded } => {
             let (on_own_node, in_zones) = (on_own_node(*spread), in_zones(zones));
-            format!("too small even when empty: {group} needs {needs}{in_zones}{on_own_node}, at most {holds} fit")
+            format!(
+                "too small even when empty: {group} needs {needs}{in_zones}{on_own_node}, at most {holds} fit{}",
+                after(excluded)
+            )
         }
-        Obstacle::NoRoom { group, each, sku, spread, zones, on_avoided, avoided, .. } => {
+        Obstacle::NoRoom { group, each, sku, spread, zones, on_avoided, avoided, excluded, .. } => {
             let sku = sku.as_ref().map(|sku| format!(" on {sku}")).unwrap_or_default();
             let avoided = avoided.as_ref().map(|avoided| {
                 let until = age::until(avoided.until);
@@ -57,8 +64,9 @@ pub fn sentence(obstacle: &Obstacle) -> String {
             });
             let (on_own_node, in_zones) = (on_own_node(*spread), in_zones(zones));
             format!(
-                "not enough free capacity for {group}{sku}{in_zones} (each: {each}{on_own_node}){}",
-                avoided.unwrap_or_default()
+                "not enough free capacity for {group}{sku}{in_zones} (each: {each}{on_own_node}){}{}",
+                avoided.unwrap_or_default(),
+                after(excluded)
             )
         }
         other @ (Obstacle::TooDear { .. }

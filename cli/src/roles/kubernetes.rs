@@ -10,6 +10,7 @@ use agent::kube::review::NodeTokens;
 use agent::run::Kubernetes;
 use agent::runtime::kubernetes::{GuardSettings, KubernetesSettings, Pin, PullPolicy};
 use protocol::ids::ClusterName;
+use protocol::kubernetes::Toleration;
 use protocol::quic::Address;
 use protocol::resources::Span;
 
@@ -68,6 +69,9 @@ pub struct KubernetesArgs {
     /// A label for these pods, with the same replacements
     #[arg(long = "pod-label", requires = "kubernetes", value_name = "NAME=VALUE")]
     pub pod_labels: Vec<Annotation>,
+    /// A taint that these pods tolerate, such as sku=gpu:NoSchedule; may be repeated
+    #[arg(long = "toleration", requires = "kubernetes", value_name = "KEY[=VALUE][:EFFECT]")]
+    pub tolerations: Vec<Toleration>,
     /// The Kubernetes scheduler for these pods [default: the cluster's default]
     #[arg(long, requires = "kubernetes", value_name = "NAME")]
     pub scheduler: Option<String>,
@@ -186,6 +190,7 @@ impl KubernetesArgs {
             non_preemptible_priority_class: self.firm_priority_class.clone(),
             pod_annotations: pairs(&self.pod_annotations),
             pod_labels: pairs(&self.pod_labels),
+            tolerations: self.tolerations.clone(),
             scheduler: self.scheduler.clone(),
             log_folder: data_dir.map(|folder| folder.join("logs")),
             ..KubernetesSettings::new(cluster.clone())

@@ -2,7 +2,7 @@
 //! not seen yet.
 
 use engine::capacity::{NodeCapacity, Nodes};
-use protocol::capacity::{Columns, DeviceState, Snapshot};
+use protocol::capacity::{ANY_PODS, Columns, DeviceState, Snapshot};
 use protocol::ids::CommandNumber;
 use protocol::resources::Resources;
 
@@ -78,6 +78,10 @@ impl CapacityTable {
         }
     }
 
+    fn free_pods(&self, row: usize) -> u16 {
+        self.columns.free_pods.get(row).copied().unwrap_or(ANY_PODS)
+    }
+
     /// Returns the free parts of devices that are partly in use.
     fn shares(&self, devices: std::ops::Range<usize>) -> impl Iterator<Item = u16> + '_ {
         let states = self.columns.device_state[devices.clone()].iter();
@@ -109,7 +113,10 @@ impl CapacityTable {
             name: self.columns.name[row].clone(),
             sku: self.columns.sku_of(row).cloned(),
             zone: self.columns.zone_of(row).cloned(),
-            state: self.columns.state[row],
+            traits: self.columns.traits_of(row).cloned(),
+            max_pods: self.columns.max_pods.get(row).copied().unwrap_or(ANY_PODS),
+            free_pods: self.free_pods(row),
+            state: self.columns.state_of(row),
             source: self.columns.source[row],
             sharing: self.columns.sharing[row],
             total: self.total(row),
@@ -144,7 +151,7 @@ impl CapacityTable {
         self.dirty.fill(0);
     }
 
-    /// Updates a row in place. Name, model, zone, source, sharing and totals only change with a
+    /// Updates a row in place. Name, model, zone, traits, source, sharing and totals only change with a
     /// snapshot.
     fn refresh_row(&self, row: usize, node: &mut NodeCapacity) {
         let range = self.devices_of(row);
@@ -157,7 +164,7 @@ impl CapacityTable {
                 DeviceState::Free | DeviceState::Held => {}
             }
         }
-        node.state = self.columns.state[row];
+        (node.state, node.free_pods) = (self.columns.state_of(row), self.free_pods(row));
         node.free = self.free(row);
         node.shares.clear();
         node.shares.extend(self.shares(range.clone()));

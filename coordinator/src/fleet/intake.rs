@@ -98,7 +98,11 @@ fn check_columns(columns: &Columns) -> Result<(), IntakeError> {
         ("free_cpu_milli", columns.free_cpu_milli.len()),
         ("free_memory_mib", columns.free_memory_mib.len()),
     ];
-    for (column, length) in node_columns {
+    let optional =
+        [("node_traits", &columns.node_traits), ("max_pods", &columns.max_pods), ("free_pods", &columns.free_pods)];
+    let optional =
+        optional.into_iter().map(|(column, values)| (column, values.len())).filter(|(_, length)| *length > 0);
+    for (column, length) in node_columns.into_iter().chain(optional) {
         if length != nodes {
             return Err(malformed(format!("column {column} has {length} values for {nodes} nodes")));
         }
@@ -122,6 +126,9 @@ fn check_columns(columns: &Columns) -> Result<(), IntakeError> {
     if let Some(zone) = columns.zone.iter().find(|z| usize::from(**z) > columns.zones.len()) {
         return Err(malformed(format!("zone {zone} of {} is named", columns.zones.len())));
     }
+    if let Some(traits) = columns.node_traits.iter().find(|t| usize::from(**t) > columns.traits.len()) {
+        return Err(malformed(format!("traits {traits} of {} are named", columns.traits.len())));
+    }
     let mut names = BTreeSet::new();
     match columns.name.iter().find(|name| !names.insert(*name)) {
         Some(twice) => Err(malformed(format!("node {twice} occurs twice"))),
@@ -137,6 +144,7 @@ fn check_delta(delta: &Delta, table: &CapacityTable) -> Result<(), IntakeError> 
     check("state", &delta.state, nodes)?;
     check("free_cpu_milli", &delta.free_cpu_milli, nodes)?;
     check("free_memory_mib", &delta.free_memory_mib, nodes)?;
+    check("free_pods", &delta.free_pods, table.columns.free_pods.len() as u64)?;
     check("device_state", &delta.device_state, devices)?;
     check("activity", &delta.activity, devices)?;
     check_left(&delta.left_milli.values)?;
@@ -171,6 +179,7 @@ fn apply(table: &mut CapacityTable, delta: &Delta) {
     table.any_dirty |= !(delta.state.is_empty()
         && delta.free_cpu_milli.is_empty()
         && delta.free_memory_mib.is_empty()
+        && delta.free_pods.is_empty()
         && delta.device_state.is_empty()
         && delta.activity.is_empty()
         && delta.left_milli.is_empty());
@@ -179,6 +188,7 @@ fn apply(table: &mut CapacityTable, delta: &Delta) {
     write(&mut columns.state, &delta.state, &mut mark);
     write(&mut columns.free_cpu_milli, &delta.free_cpu_milli, &mut mark);
     write(&mut columns.free_memory_mib, &delta.free_memory_mib, &mut mark);
+    write(&mut columns.free_pods, &delta.free_pods, &mut mark);
     let mut mark_device = |device: usize| mark(row_of[device] as usize);
     write(&mut columns.device_state, &delta.device_state, &mut mark_device);
     write(&mut columns.activity, &delta.activity, &mut mark_device);

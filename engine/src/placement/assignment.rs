@@ -19,7 +19,7 @@ pub(super) fn assign(
 ) -> (u64, Waste) {
     if scorer.is_ranked() {
         let skus = assignment.sku.map(|sku| vec![sku]).into_iter().collect();
-        let on_model = GroupShape { skus, zones: group.zones.clone(), ..*group };
+        let on_model = GroupShape { skus, profiles: group.profiles.clone(), ..*group };
         return assign_ranked(capacity, allowed, &on_model, assignment, scorer);
     }
     let classes = usable_classes(capacity, allowed, &group.each, assignment.sku);

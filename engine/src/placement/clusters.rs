@@ -19,8 +19,8 @@ use super::free_resources::FreeResources;
 use super::model_demand::ModelDemand;
 use super::models::ClusterModels;
 use super::plan_cache::{CachedCluster, ClusterSummary, InFlight, NodeRows, PlanCache};
+use super::profiles::NodeProfiles;
 use super::waste::{NodeWaste, Waste, WasteModel};
-use super::zones::Zones;
 use crate::capacity::{Capacity, ClusterCapacity, NodeCapacity};
 use crate::state::{Attempt, Cluster, State, Workload};
 
@@ -152,8 +152,8 @@ impl<'a> TargetCluster<'a> {
         &self.summary.models
     }
 
-    pub(crate) fn zones(&self) -> &Zones {
-        &self.summary.zones
+    pub(crate) fn profiles(&self) -> &NodeProfiles {
+        &self.summary.profiles
     }
 
     /// Returns all free capacity before anything is placed.
@@ -174,14 +174,14 @@ impl<'a> TargetCluster<'a> {
         self.summary.healthy(nodes)
     }
 
-    /// Returns a gang with the models and zones of this cluster.
+    /// Returns a gang with the models and node profiles of this cluster.
     pub(crate) fn shapes(&self, gang: &[GroupNeed], order: ModelOrder) -> Vec<GroupShape> {
         let shape = |need: &GroupNeed| GroupShape {
             count: u64::from(need.count),
             each: need.each,
             skus: self.accepted_models(need, order),
             spread: need.spread,
-            zones: self.zones().ranks(&need.zones),
+            profiles: self.profiles().ranks(need),
         };
         gang.iter().map(shape).collect()
     }
@@ -196,15 +196,15 @@ impl<'a> TargetCluster<'a> {
     }
 
     /// Returns the models of this cluster that a group accepts, the best first; equally good ones
-    /// are together. A group that accepts any model gets the cheapest first, and has no preference
+    /// are together. A group that prefers no model gets the cheapest first, and has no preference
     /// between models of one price.
     pub(crate) fn accepted_models(&self, need: &GroupNeed, order: ModelOrder) -> Vec<Vec<u16>> {
         if need.each.gpu_milli == 0 {
             return vec![];
         }
-        if need.skus.is_empty() {
+        if !need.prefers_models() {
             let mut by_price: BTreeMap<u64, Vec<u16>> = BTreeMap::new();
-            for sku in (0..).zip(self.models().skus()).filter(|(_, sku)| !sku.is_slice()).map(|(at, _)| at) {
+            for sku in (0..).zip(self.models().skus()).filter(|(_, sku)| need.accepts(sku)).map(|(at, _)| at) {
                 by_price.entry(self.price(Some(sku)).unwrap_or(u64::MAX)).or_default().push(sku);
             }
             return by_price.into_values().collect();

@@ -3,7 +3,7 @@
 
 use super::clusters::TargetCluster;
 use crate::level::Level;
-use crate::state::reasons::{Candidate, Decision, OmittedClusters};
+use crate::state::reasons::{Candidate, Decision, Obstacle, OmittedClusters};
 
 /// The most clusters that a decision names.
 const NAMED: usize = 8;
@@ -17,6 +17,7 @@ pub(crate) struct NamedClusters {
     pub(crate) feasible: usize,
     pub(crate) infeasible: usize,
     omitted: Option<OmittedClusters>,
+    level: Level,
 }
 
 impl NamedClusters {
@@ -31,11 +32,18 @@ impl NamedClusters {
             feasible: (all_feasible - feasible) as u32,
             infeasible: (all_infeasible - infeasible) as u32,
         });
-        Self { feasible, infeasible, omitted }
+        Self { feasible, infeasible, omitted, level }
     }
 
     /// Returns the decision for a cluster, which is the first candidate.
-    pub(crate) fn decision(self, chosen: &TargetCluster<'_>, candidates: Vec<Candidate>) -> Decision {
+    pub(crate) fn decision(self, chosen: &TargetCluster<'_>, mut candidates: Vec<Candidate>) -> Decision {
+        if self.level < Level(3) {
+            for obstacle in candidates.iter_mut().filter_map(|candidate| candidate.obstacle.as_mut()) {
+                if let Obstacle::TooSmall { excluded, .. } | Obstacle::NoRoom { excluded, .. } = obstacle {
+                    *excluded = None;
+                }
+            }
+        }
         Decision {
             candidates,
             sequence: chosen.frame.map_or(0, |frame| frame.sequence),

@@ -23,13 +23,13 @@ use super::assignment::{assign, assign_ranked};
 use super::exact_search::{ExactSearch, MAX_SEARCHED, SEARCH_BUDGET};
 use super::free_capacity::{FreeCapacity, NodeClass, SkuId};
 use super::free_resources::{DEVICE, FreeResources};
+use super::profiles::ProfileRanks;
 use super::waste::{NodeWaste, Waste};
-use super::zones::ZoneRanks;
 
 /// How many combinations of models are tried for one gang in one cluster.
 const MAX_COMBINATIONS: usize = 64;
 
-/// A group with the models and zones of one cluster.
+/// A group with the models and node profiles of one cluster.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct GroupShape {
     pub(crate) count: u64,
@@ -39,7 +39,7 @@ pub(crate) struct GroupShape {
     pub(crate) skus: Vec<Vec<u16>>,
     /// Whether its members are kept apart.
     pub(crate) spread: Spread,
-    pub(crate) zones: ZoneRanks,
+    pub(crate) profiles: ProfileRanks,
 }
 
 impl GroupShape {
@@ -50,7 +50,7 @@ impl GroupShape {
 
     /// Returns how many of its members fit on a node of this class.
     pub(super) fn members(&self, class: &NodeClass) -> u64 {
-        if self.zones.accept(class.zone) { self.spread.most(class.members(&self.each)) } else { 0 }
+        self.spread.most(class.members(&self.each)).min(self.profiles.admitted(class.profile))
     }
 
     /// Returns how many of its members fit on a node of this class, but no more than `most`.
@@ -58,7 +58,7 @@ impl GroupShape {
     pub(super) fn members_up_to(&self, class: &NodeClass, most: u64) -> u64 {
         match most {
             // The usual case needs no divisions.
-            1 => u64::from(class.free().holds(&self.each) && self.zones.accept(class.zone)),
+            1 => u64::from(class.free().holds(&self.each) && self.profiles.accept(class.profile)),
             _ => self.members(class).min(most),
         }
     }
@@ -230,7 +230,7 @@ pub(crate) fn fit(
                 let faults = assignments.iter().map(|assignment| assignment.beside_faults(capacity)).sum();
                 let groups = gang.iter().zip(&assignments);
                 let zones = groups.flat_map(|(group, assignment)| {
-                    assignment.nodes.keys().map(|row| group.zones.of(capacity.zone(*row)))
+                    assignment.nodes.keys().map(|row| group.profiles.of(capacity.profile(*row)))
                 });
                 let rank = (tiers, zones.max().flatten(), faults, waste.sum());
                 if best.as_ref().is_none_or(|(best, ..)| rank < *best) {

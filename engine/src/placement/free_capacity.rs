@@ -12,8 +12,8 @@ use protocol::resources::Resources;
 use super::free_resources::FreeResources;
 pub(crate) use super::node_classes::{AVOIDED, NodeClass, ReservationId, SkuId, failed_mark};
 use super::node_classes::{FAILED, NodeClasses, NodeOrder, reservation};
+use super::profiles::ProfileId;
 use super::ranking::Rankings;
-use super::zones::ZoneId;
 
 /// Identifies the free capacity of a cluster at one time: it is equal if the generations are.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -31,7 +31,7 @@ struct UndoEntry {
 /// A node that is added.
 pub(crate) struct NewNode {
     pub(crate) sku: SkuId,
-    pub(crate) zone: ZoneId,
+    pub(crate) profile: ProfileId,
     /// `None` if it accepts no members.
     pub(crate) free: Option<FreeResources>,
     /// How active its GPUs are, in steps.
@@ -42,7 +42,7 @@ pub(crate) struct NewNode {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct FreeCapacity {
     skus: Vec<SkuId>,
-    zones: Vec<ZoneId>,
+    profiles: Vec<ProfileId>,
     activity: Vec<u8>,
     free: Vec<FreeResources>,
     /// Reservations and marks; shorter than `free` if the other nodes have none.
@@ -58,7 +58,7 @@ pub(crate) struct FreeCapacity {
 impl PartialEq for FreeCapacity {
     /// Compares what is free and reserved, not how it came about.
     fn eq(&self, other: &Self) -> bool {
-        (&self.skus, &self.zones, &self.activity) == (&other.skus, &other.zones, &other.activity)
+        (&self.skus, &self.profiles, &self.activity) == (&other.skus, &other.profiles, &other.activity)
             && (&self.free, &self.classes) == (&other.free, &other.classes)
     }
 }
@@ -66,9 +66,9 @@ impl PartialEq for FreeCapacity {
 impl FreeCapacity {
     pub(crate) fn new(nodes: impl IntoIterator<Item = NewNode>) -> Self {
         let mut capacity = Self::default();
-        for (row, NewNode { sku, zone, free, activity }) in (0u32..).zip(nodes) {
+        for (row, NewNode { sku, profile, free, activity }) in (0u32..).zip(nodes) {
             capacity.skus.push(sku);
-            capacity.zones.push(zone);
+            capacity.profiles.push(profile);
             capacity.activity.push(activity);
             let is_open = free.is_some();
             capacity.free.push(free.unwrap_or_default());
@@ -87,7 +87,7 @@ impl FreeCapacity {
     /// Returns the classes of one model with at least this much free GPU.
     pub(crate) fn of_model(&self, sku: SkuId, gpu_milli: u64) -> impl Iterator<Item = (&NodeClass, u64)> + '_ {
         let least = Resources { gpu_milli, ..Resources::default() };
-        let first = NodeClass { sku, zone: 0, free: FreeResources::whole(least, Sharing::Any), mark: None };
+        let first = NodeClass { sku, profile: 0, free: FreeResources::whole(least, Sharing::Any), mark: None };
         self.classes.range(first..).take_while(move |(class, _)| class.sku == sku)
     }
 
@@ -146,8 +146,8 @@ impl FreeCapacity {
         self.skus[row as usize]
     }
 
-    pub(crate) fn zone(&self, row: u32) -> ZoneId {
-        self.zones[row as usize]
+    pub(crate) fn profile(&self, row: u32) -> ProfileId {
+        self.profiles[row as usize]
     }
 
     /// Allocates members on a node. They must fit.
@@ -247,7 +247,7 @@ impl FreeCapacity {
 
     /// Returns the class in which a node would be with this free on it.
     fn class_with(&self, row: u32, free: &FreeResources) -> NodeClass {
-        NodeClass { sku: self.sku(row), zone: self.zone(row), free: free.clone(), mark: self.mark_of(row) }
+        NodeClass { sku: self.sku(row), profile: self.profile(row), free: free.clone(), mark: self.mark_of(row) }
     }
 
     /// Inserts a node into its class.

@@ -5,7 +5,7 @@
 //! need not name devices. Whoever counts it, this plan, the next one or the agent, finds the same
 //! devices. If devices are divided into equal parts, a share takes one part, however small it is.
 
-use protocol::capacity::Sharing;
+use protocol::capacity::{ANY_PODS, Sharing};
 use protocol::resources::Resources;
 use smallvec::SmallVec;
 
@@ -17,6 +17,30 @@ pub(crate) const DEVICE: u64 = 1000;
 /// The free parts of partly allocated devices, in thousandths. Nodes with up to eight of them need
 /// no heap memory for this.
 pub(crate) type Shares = SmallVec<[u16; 8]>;
+
+/// The number of pods that can be added to a node. Each member is one pod.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct PodSlots(u16);
+
+impl Default for PodSlots {
+    fn default() -> Self {
+        Self(ANY_PODS)
+    }
+}
+
+impl PodSlots {
+    #[inline]
+    fn free(self) -> u64 {
+        if self.0 == ANY_PODS { u64::MAX } else { self.0.into() }
+    }
+
+    /// Sets the number to the result of `change`, unless there is no limit.
+    fn update(&mut self, change: impl FnOnce(u64) -> u64) {
+        if self.0 != ANY_PODS {
+            self.0 = change(self.0.into()).min(u64::from(ANY_PODS - 1)) as u16;
+        }
+    }
+}
 
 /// The free resources of one node.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -30,6 +54,7 @@ pub(crate) struct FreeResources {
     /// Whether other devices of the node are sick or ghosts: what breaks one often breaks its
     /// neighbours.
     pub(crate) beside_faults: bool,
+    pub(crate) pods: PodSlots,
 }
 
 /// Free resources with borrowed shares: they need not be copied to look at them.
@@ -50,14 +75,25 @@ impl Clone for FreeResources {
 impl FreeResources {
     /// Returns these resources on a node whose devices are all unshared and healthy.
     pub(crate) fn whole(all: Resources, sharing: Sharing) -> Self {
-        Self { all, shares: Shares::new(), sharing, beside_faults: false }
+        Self { all, shares: Shares::new(), sharing, beside_faults: false, pods: PodSlots::default() }
+    }
+
+    /// Returns what would be free on a node if it were empty and healthy.
+    pub(crate) fn of_empty(node: &NodeCapacity) -> Self {
+        Self { pods: PodSlots(node.max_pods), ..Self::whole(node.total, node.sharing) }
     }
 
     /// Returns what a frame says is free on a node.
     pub(crate) fn of(node: &NodeCapacity) -> Self {
         let mut shares = Shares::from_slice(&node.shares);
         shares.sort_unstable();
-        Self { all: node.free, shares, sharing: node.sharing, beside_faults: node.ghosts > 0 || node.sick > 0 }
+        Self {
+            all: node.free,
+            shares,
+            sharing: node.sharing,
+            beside_faults: node.ghosts > 0 || node.sick > 0,
+            pods: PodSlots(node.free_pods),
+        }
     }
 
     /// Returns what is free on a node once no attempt runs on it, without its ghosts, sick and
@@ -65,7 +101,7 @@ impl FreeResources {
     pub(crate) fn after_attempts(node: &NodeCapacity) -> Self {
         let unusable = (u64::from(node.ghosts) + u64::from(node.sick) + u64::from(node.foreign)) * DEVICE;
         let left = Resources { gpu_milli: node.total.gpu_milli.saturating_sub(unusable), ..node.total };
-        Self::whole(left, node.sharing)
+        Self { all: left, ..Self::of_empty(node) }
     }
 
     #[inline]
@@ -92,7 +128,7 @@ impl FreeResources {
         let Some(each) = self.taken_by(each).filter(|each| each.fits_in(&self.all)) else { return 0 };
         let ratio = |have: u64, need: u64| have.checked_div(need).unwrap_or(u64::MAX);
         let others = ratio(self.all.cpu_milli, each.cpu_milli).min(ratio(self.all.memory_mib, each.memory_mib));
-        others.min(match each.gpu_milli {
+        others.min(self.pods.free()).min(match each.gpu_milli {
             0 => u64::MAX,
             share if share < DEVICE => {
                 let shared: u64 = self.shares.iter().map(|s| u64::from(*s) / share).sum();
@@ -105,7 +141,9 @@ impl FreeResources {
     /// Returns whether one member of this size fits.
     #[inline]
     pub(crate) fn holds(&self, each: &Resources) -> bool {
-        let Some(each) = self.taken_by(each).filter(|each| each.fits_in(&self.all)) else { return false };
+        let Some(each) = self.taken_by(each).filter(|each| each.fits_in(&self.all) && self.pods.free() > 0) else {
+            return false;
+        };
         match each.gpu_milli {
             0 => true,
             share if share < DEVICE => {
@@ -118,6 +156,7 @@ impl FreeResources {
     /// Allocates one member, which must fit.
     pub(crate) fn take(&mut self, each: &Resources) {
         debug_assert!(self.members(each) > 0, "more is taken than is free");
+        self.pods.update(|free| free.saturating_sub(1));
         let each = &self.taken_by(each).unwrap_or(*each);
         let gpus = if each.gpu_milli > DEVICE { each.gpus() * DEVICE } else { each.gpu_milli };
         self.all = self.all.saturating_sub(&Resources { gpu_milli: gpus, ..*each });
@@ -145,6 +184,7 @@ impl FreeResources {
     /// alone: no device is called free that may not be.
     pub(crate) fn give(&mut self, each: &Resources, members: u64) {
         let gpus = if each.gpu_milli < DEVICE { 0 } else { each.gpus() * DEVICE };
+        self.pods.update(|free| free.saturating_add(members));
         self.all += Resources { gpu_milli: gpus, ..*each }.times(members);
     }
 
@@ -160,6 +200,7 @@ impl FreeResources {
         if (1..DEVICE).contains(&each.gpu_milli) {
             (0..members).for_each(|_| self.take(each));
         } else if members > 0 {
+            self.pods.update(|free| free.saturating_sub(members));
             let gpus = each.gpus() * DEVICE;
             self.all = self.all.saturating_sub(&Resources { gpu_milli: gpus, ..*each }.times(members));
         }
@@ -170,6 +211,7 @@ impl FreeResources {
         let fitting = self.members(each).min(members);
         self.take_all(each, fitting);
         if fitting < members {
+            self.pods.update(|free| free.saturating_sub(members - fitting));
             let more = each.times(members - fitting);
             self.all.cpu_milli = self.all.cpu_milli.saturating_sub(more.cpu_milli);
             self.all.memory_mib = self.all.memory_mib.saturating_sub(more.memory_mib);

@@ -3,8 +3,8 @@
 //!
 //! | | |
 //! |---|---|
-//! | `clusters`, `free_capacity`, `node_classes`, `free_resources`, `models`, `zones` | the clusters of a plan, and what is free in them; `plan_cache` keeps them for the next plan |
-//! | `evaluation`, `requirements`, `obstacles`, `avoidance`, `price` | whether a cluster is feasible for a gang, and if not, why |
+//! | `clusters`, `free_capacity`, `node_classes`, `free_resources`, `models`, `profiles` | the clusters of a plan, and what is free in them; `plan_cache` keeps them for the next plan |
+//! | `evaluation`, `requirements`, `obstacles`, `exclusions`, `avoidance`, `price` | whether a cluster is feasible for a gang, and if not, why |
 //! | `fit`, `assignment`, `exact_search` | whether a gang fits into free capacity, and on which nodes |
 //! | `score`, `waste`, `model_demand`, `cutting_stock` | which of several placements is best |
 //! | `ranking` | the best nodes of a cluster for a group, without a look at all of them |
@@ -18,6 +18,7 @@ mod cutting_stock;
 pub(crate) mod decision;
 pub(crate) mod evaluation;
 mod exact_search;
+mod exclusions;
 pub(crate) mod fit;
 pub(crate) mod free_capacity;
 pub(crate) mod free_resources;
@@ -28,8 +29,8 @@ pub(crate) mod obstacles;
 pub(crate) mod placer;
 pub(crate) mod plan_cache;
 pub(crate) mod price;
+pub(crate) mod profiles;
 mod ranking;
 pub(crate) mod requirements;
 mod score;
 mod waste;
-mod zones;

@@ -77,7 +77,7 @@ impl ModelDemand {
         let mut requests: BTreeMap<u64, Vec<WeightedMember>> = BTreeMap::new();
         for (request, members) in mix.requests() {
             let weight = u64::try_from((u128::from(members) << WEIGHT_BITS) / all).unwrap_or(u64::MAX).max(1);
-            let accepts_any = request.skus.is_empty() && !sku.is_slice();
+            let accepts_any = request.skus.is_empty() && sku.is_whole_gpu();
             let is_accepted = accepts_any || request.skus.binary_search(sku).is_ok();
             let each = &request.each;
             if each.gpu_milli == 0 || !is_accepted {
@@ -248,6 +248,7 @@ mod tests {
             skus: vec![],
             spread: Spread::None,
             zones: Default::default(),
+            constraints: None,
         })
     }
 

@@ -1,4 +1,4 @@
-//! Classes of equivalent nodes: those of one model and zone with the same free devices, shares, cpu
+//! Classes of equivalent nodes: those of one model and profile with the same free devices, shares, cpu
 //! and memory. A class exists as long as it has nodes. The latest new classes are listed, so that a
 //! ranking only has to score those.
 
@@ -10,7 +10,7 @@ use std::ops::RangeBounds;
 use protocol::resources::Resources;
 
 use super::free_resources::FreeResources;
-use super::zones::ZoneId;
+use super::profiles::ProfileId;
 
 /// A GPU model, as an index of the cluster's sorted models; `None` for nodes without GPUs.
 pub(crate) type SkuId = Option<u16>;
@@ -39,7 +39,7 @@ pub(super) fn reservation(mark: Option<ReservationId>) -> Option<ReservationId> 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct NodeClass {
     pub(crate) sku: SkuId,
-    pub(crate) zone: ZoneId,
+    pub(crate) profile: ProfileId,
     pub(super) free: FreeResources,
     pub(super) mark: Option<ReservationId>,
 }
@@ -48,7 +48,8 @@ impl Ord for NodeClass {
     fn cmp(&self, other: &Self) -> Ordering {
         let amounts =
             |class: &Self| (class.sku, class.free.all.gpu_milli, class.free.all.cpu_milli, class.free.all.memory_mib);
-        let rest = |class: &Self| (class.zone, class.free.sharing, class.free.beside_faults, class.mark);
+        let rest =
+            |class: &Self| (class.profile, class.free.sharing, class.free.beside_faults, class.mark, class.free.pods);
         let shares = || self.free.shares.cmp(&other.free.shares);
         amounts(self).cmp(&amounts(other)).then_with(shares).then_with(|| rest(self).cmp(&rest(other)))
     }

@@ -5,17 +5,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::capacity::{NodeState, Sharing};
 use protocol::control::ClusterInfo;
+use protocol::ids::Zone;
 use protocol::resources::{Gpus, Resources};
 use protocol::workload::{Framework, GroupNeed};
 
 use super::avoidance::NotAvoided;
 use super::clusters::{ModelOrder, TargetCluster};
+use super::exclusions::excluded_nodes;
 use super::fit::{
     AllNodes, BestFit, Fit, GroupAssignment, GroupShape, NodeFilter, fit, fitting_members, packing_order, place_group,
 };
 use super::free_capacity::{AVOIDED, FreeCapacity, SkuId};
 use super::free_resources::{DEVICE, FreeResources};
 use super::price::within_budget;
+use super::profiles::admitted;
 use super::requirements::Requirements;
 use crate::capacity::{FRESH_MS, NodeCapacity};
 use crate::state::reasons::Obstacle;
@@ -71,9 +74,10 @@ pub(crate) fn obstacle_to_cluster(
         return Some(Obstacle::NoCapacityYet);
     }
     let required = &requirements.spec.placement.zones.require;
-    let zones = target.zones().all();
-    if !required.is_empty() && !zones.iter().any(|zone| required.contains(zone)) {
-        return Some(Obstacle::WrongZone { zones: zones.to_vec(), required: required.clone() });
+    if !required.is_empty() && !target.profiles().zones().any(|zone| required.contains(zone)) {
+        let mut zones: Vec<Zone> = target.profiles().zones().cloned().collect();
+        zones.dedup();
+        return Some(Obstacle::WrongZone { zones, required: required.clone() });
     }
     if let Some(avoided) = target.marks.cluster {
         return Some(Obstacle::Avoided(avoided));
@@ -133,12 +137,14 @@ pub(crate) fn too_small(target: &mut TargetCluster<'_>, gang: &[GroupNeed], shap
     }
     let first = first_that_does_not_fit(empty, &AllNodes, shapes);
     let need = &gang[first.group];
+    let excluded = excluded_nodes(target, need, |_, node| FreeResources::of_empty(node));
     Some(Obstacle::TooSmall {
         group: need.name.clone(),
         needs: need.count,
         holds: narrow(first.fitting),
         spread: need.spread,
         zones: need.zones.require.clone(),
+        excluded,
     })
 }
 
@@ -154,7 +160,7 @@ pub(crate) fn too_little_free(target: &mut TargetCluster<'_>, gang: &[GroupNeed]
     let each = &need.each;
     let nodes = || (0u32..).zip(target.nodes());
     let is_accepted = |node: &NodeCapacity| {
-        (each.gpu_milli == 0 || node.sku.as_ref() == target.sku(first.sku)) && need.zones.allow(node.zone.as_ref())
+        (each.gpu_milli == 0 || node.sku.as_ref() == target.sku(first.sku)) && admitted(need, node) > 0
     };
     let is_usable = |row: u32, node: &NodeCapacity| {
         node.state == NodeState::Ready && is_accepted(node) && target.free_capacity.reserved_for(row) != Some(AVOIDED)
@@ -187,6 +193,7 @@ pub(crate) fn too_little_free(target: &mut TargetCluster<'_>, gang: &[GroupNeed]
         held_by_attempts,
         on_avoided: narrow(on_avoided),
         avoided,
+        excluded: excluded_nodes(target, need, |row, _| target.free_capacity.on_node(row).clone()),
     }
 }
 

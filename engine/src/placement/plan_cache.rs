@@ -19,8 +19,8 @@ use super::clusters::activity;
 use super::free_capacity::{FreeCapacity, NewNode};
 use super::free_resources::FreeResources;
 use super::models::ClusterModels;
+use super::profiles::NodeProfiles;
 use super::waste::WasteModel;
-use super::zones::Zones;
 use crate::capacity::{NodeCapacity, Nodes};
 
 /// Results of a plan that the next one reuses. It saves time, and changes no decision except through
@@ -67,7 +67,7 @@ pub(super) struct ClusterSummary {
     is_open: bool,
     in_flight: InFlight,
     pub(super) models: ClusterModels,
-    pub(super) zones: Zones,
+    pub(super) profiles: NodeProfiles,
     /// All free capacity, before this plan's bindings.
     pub(super) free: Amounts,
     empty: Option<FreeCapacity>,
@@ -77,10 +77,11 @@ pub(super) struct ClusterSummary {
 
 impl ClusterSummary {
     fn new(nodes: &[NodeCapacity], is_open: bool, in_flight: InFlight) -> (Self, FreeCapacity) {
-        let (models, zones) = (ClusterModels::of(nodes), Zones::of(nodes));
-        let capacity = free_capacity(nodes, &models, &zones, |node| unassigned(node, &in_flight).filter(|_| is_open));
+        let (models, profiles) = (ClusterModels::of(nodes), NodeProfiles::of(nodes));
+        let capacity =
+            free_capacity(nodes, &models, &profiles, |node| unassigned(node, &in_flight).filter(|_| is_open));
         let free = models.free_in(&capacity);
-        (Self { is_open, in_flight, models, zones, free, empty: None, healthy: None, rows: None }, capacity)
+        (Self { is_open, in_flight, models, profiles, free, empty: None, healthy: None, rows: None }, capacity)
     }
 
     /// Summarizes a cluster, and reuses what is cached of it as far as that is still valid.
@@ -109,7 +110,7 @@ impl ClusterSummary {
             let node = &there[row as usize];
             free_capacity.replace(row, unassigned(node, &summary.in_flight).filter(|_| is_open), activity(node));
             if let Some(empty) = &mut summary.empty {
-                empty.replace(row, Some(FreeResources::whole(node.total, node.sharing)), activity(node));
+                empty.replace(row, Some(FreeResources::of_empty(node)), activity(node));
             }
             if let Some(healthy) = &mut summary.healthy {
                 healthy.replace(row, free_after_attempts(node).filter(|_| is_open), activity(node));
@@ -136,22 +137,22 @@ impl ClusterSummary {
         let is_same =
             |cached: &Option<FreeCapacity>, anew: &FreeCapacity| cached.as_ref().is_none_or(|cached| cached == anew);
         *free == free_anew
-            && (&self.models, &self.zones, &self.free) == (&anew.models, &anew.zones, &anew.free)
+            && (&self.models, &self.profiles, &self.free) == (&anew.models, &anew.profiles, &anew.free)
             && is_same(&self.empty, anew.empty(nodes))
             && is_same(&self.healthy, anew.healthy(nodes))
     }
 
     /// Returns the free capacity if every node were empty, healthy and open. Computed on first use.
     pub(super) fn empty(&mut self, nodes: &[NodeCapacity]) -> &mut FreeCapacity {
-        let free = |node: &NodeCapacity| Some(FreeResources::whole(node.total, node.sharing));
-        self.empty.get_or_insert_with(|| free_capacity(nodes, &self.models, &self.zones, free))
+        let free = |node: &NodeCapacity| Some(FreeResources::of_empty(node));
+        self.empty.get_or_insert_with(|| free_capacity(nodes, &self.models, &self.profiles, free))
     }
 
     /// Returns the free capacity once every attempt has ended, with ghosts, sick and foreign
     /// devices and cordons as they are now. Computed on first use.
     pub(super) fn healthy(&mut self, nodes: &[NodeCapacity]) -> &mut FreeCapacity {
         let free = |node: &NodeCapacity| free_after_attempts(node).filter(|_| self.is_open);
-        self.healthy.get_or_insert_with(|| free_capacity(nodes, &self.models, &self.zones, free))
+        self.healthy.get_or_insert_with(|| free_capacity(nodes, &self.models, &self.profiles, free))
     }
 
     /// Returns what the next plan can reuse. Allocations stay, because it finds most of them in flight.
@@ -173,11 +174,15 @@ fn changed_rows(before: &Nodes, now: &Nodes) -> Option<Vec<u32>> {
         return Some(changed);
     }
     for (row, (before, now)) in (0u32..).zip(before.iter().zip(now)) {
-        let kind = |node: &NodeCapacity| (node.state, node.sharing, node.total);
-        if kind(before) != kind(now) || (&before.name, &before.sku, &before.zone) != (&now.name, &now.sku, &now.zone) {
+        let kind = |node: &NodeCapacity| (node.state, node.sharing, node.total, node.max_pods);
+        if kind(before) != kind(now)
+            || (&before.name, &before.sku, &before.zone, &before.traits)
+                != (&now.name, &now.sku, &now.zone, &now.traits)
+        {
             return None;
         }
-        let usage = |node: &NodeCapacity| (node.free, node.ghosts, node.sick, node.foreign, activity(node));
+        let usage =
+            |node: &NodeCapacity| (node.free, node.free_pods, node.ghosts, node.sick, node.foreign, activity(node));
         if usage(before) != usage(now) || !before.shares.iter().eq(&now.shares) {
             changed.push(row);
         }
@@ -193,12 +198,12 @@ fn unassigned(node: &NodeCapacity, in_flight: &InFlight) -> Option<FreeResources
 fn free_capacity(
     nodes: &[NodeCapacity],
     models: &ClusterModels,
-    zones: &Zones,
+    profiles: &NodeProfiles,
     free: impl Fn(&NodeCapacity) -> Option<FreeResources>,
 ) -> FreeCapacity {
     let new_node = |node: &NodeCapacity| NewNode {
         sku: models.index_of(node.sku.as_ref()),
-        zone: zones.id(node.zone.as_ref()),
+        profile: profiles.id(node),
         free: free(node),
         activity: activity(node),
     };

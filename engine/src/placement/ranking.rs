@@ -14,7 +14,6 @@ use smallvec::SmallVec;
 use super::fit::{GroupShape, NodeFilter, Scorer};
 use super::node_classes::{ClassHandle, NodeClass, NodeClasses, ReservationId, SkuId};
 use super::waste::NodeWaste;
-use super::zones::ZoneId;
 
 /// How many classes a ranking keeps at least. Few in tests, so that small clusters reach the cases of
 /// large ones.
@@ -28,7 +27,7 @@ pub(super) struct Preference {
     /// The tier of the model among those that the group accepts.
     tier: u16,
     failures: ReservationId,
-    zone: Option<ZoneId>,
+    zone: Option<u8>,
     /// Members without GPUs stay off GPU nodes as long as they fit elsewhere.
     is_cpu_on_gpu_node: bool,
     beside_faults: bool,
@@ -43,7 +42,7 @@ impl Preference {
         Some(Self {
             tier: if needs_gpus { group.skus.iter().position(has_model)? as u16 } else { 0 },
             failures: class.failures(),
-            zone: group.zones.of(class.zone),
+            zone: group.profiles.of(class.profile),
             is_cpu_on_gpu_node: !needs_gpus && class.sku.is_some(),
             beside_faults: needs_gpus && class.free().beside_faults,
         })

@@ -120,7 +120,8 @@ impl Score {
 }
 
 fn model_rank(target: &TargetCluster<'_>, need: &GroupNeed, assignment: &GroupAssignment) -> u64 {
-    need.skus.iter().position(|sku| Some(sku) == target.sku(assignment.sku)).unwrap_or(0) as u64
+    let index = need.skus.iter().position(|sku| Some(sku) == target.sku(assignment.sku));
+    index.filter(|_| need.prefers_models()).unwrap_or(0) as u64
 }
 
 fn members_on_gpu_nodes(target: &TargetCluster<'_>, assignment: &GroupAssignment) -> u64 {

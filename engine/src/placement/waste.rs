@@ -245,6 +245,7 @@ mod tests {
             skus: skus.iter().map(|s| sku(s)).collect(),
             spread: Spread::None,
             zones: Default::default(),
+            constraints: None,
         }
     }
 

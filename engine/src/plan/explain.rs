@@ -473,6 +473,9 @@ fn cure(candidate: &Candidate, now: UnixMs) -> Option<String> {
             format!("group {group} requests a share, or {cluster} gets nodes that offer whole GPUs")
         }
         Obstacle::NoSku { group, .. } => format!("{cluster} gets nodes of a model that group {group} accepts"),
+        Obstacle::TooSmall { group, excluded: Some(excluded), .. } => {
+            format!("group {group} may use the nodes of {cluster} that now {}", excluded.cause)
+        }
         Obstacle::TooSmall { group, holds: 0, .. } => {
             format!("members of group {group} request less: none fits on any node of {cluster}, even empty")
         }

@@ -34,7 +34,7 @@ pub struct GangAnswer {
 
 /// Counts the gangs that fit into free capacity, without what is in flight. Each node counts once,
 /// however many GPUs it has, and all GPUs of a gang are of one model. Nothing fits in clusters that
-/// are lost, closed, or whose capacity is stale.
+/// are lost, closed, or whose capacity is stale, nor on tainted nodes.
 pub fn gangs(state: &State, capacity: &Capacity, question: &GangQuestion) -> GangAnswer {
     let mut answer = GangAnswer { fits: BTreeMap::new(), largest: 0 };
     for (name, target) in TargetClusters::new(state, capacity).iter() {
@@ -55,12 +55,14 @@ pub fn gangs(state: &State, capacity: &Capacity, question: &GangQuestion) -> Gan
 fn nodes_by_model(target: &TargetCluster<'_>, question: &GangQuestion) -> BTreeMap<Option<u16>, u64> {
     let wanted = u64::from(question.gpus_per_node) * 1000;
     let mut nodes = BTreeMap::new();
-    for (class, count) in target.free_capacity.classes() {
+    for (class, count) in
+        target.free_capacity.classes().filter(|(class, _)| !target.profiles().is_tainted(class.profile))
+    {
         let model = target.sku(class.sku);
         let is_wanted = match &question.sku {
             Some(_) => model == question.sku.as_ref(),
             // Slices must be named.
-            None => wanted == 0 || model.is_none_or(|sku| !sku.is_slice()),
+            None => wanted == 0 || model.is_none_or(Sku::is_whole_gpu),
         };
         let free = class.free();
         if is_wanted && free.sharing.takes(wanted).is_some() && free.devices() * 1000 >= wanted {

@@ -1,12 +1,12 @@
 //! Warnings for a submitter. The workload is accepted all the same: clusters join and grow.
 
-use protocol::resources::Resources;
 use protocol::workload::{Framework, GroupNeed, WorkloadSpec};
 
 use crate::capacity::{Capacity, ClusterCapacity, NodeCapacity};
 use crate::placement::clusters::{ModelOrder, TargetCluster};
 use crate::placement::free_resources::FreeResources;
 use crate::placement::obstacles::{is_permanent, obstacle_to_cluster, too_small, unmet_requirement};
+use crate::placement::profiles::admitted;
 use crate::placement::requirements::Requirements;
 use crate::state::State;
 use crate::state::reasons::Candidate;
@@ -96,7 +96,7 @@ fn surely_holds(cluster: &ClusterCapacity, gang: &[GroupNeed]) -> bool {
         };
         // All members of a group with GPUs get one model: that of the first node that holds any of
         // them.
-        let Some(first) = left.iter().position(|node| is_accepted(node) && members(node, &need.each) > 0) else {
+        let Some(first) = left.iter().position(|node| is_accepted(node) && members(node, need) > 0) else {
             return false;
         };
         let model = left[first].sku.clone();
@@ -104,8 +104,7 @@ fn surely_holds(cluster: &ClusterCapacity, gang: &[GroupNeed]) -> bool {
         while missing > 0 && index < left.len() {
             let node = left[index];
             let has_model = need.each.gpu_milli == 0 || node.sku == model;
-            let is_usable = has_model && need.zones.allow(node.zone.as_ref());
-            let fitting = if is_usable { need.spread.most(members(node, &need.each)) } else { 0 };
+            let fitting = if has_model { need.spread.most(members(node, need)) } else { 0 };
             missing = missing.saturating_sub(fitting);
             if fitting > 0 {
                 left.swap_remove(index);
@@ -117,8 +116,8 @@ fn surely_holds(cluster: &ClusterCapacity, gang: &[GroupNeed]) -> bool {
     })
 }
 
-fn members(node: &NodeCapacity, each: &Resources) -> u64 {
-    FreeResources::whole(node.total, node.sharing).members(each)
+fn members(node: &NodeCapacity, need: &GroupNeed) -> u64 {
+    FreeResources::of_empty(node).members(&need.each).min(admitted(need, node))
 }
 
 /// Evaluates every empty cluster. Returns `None` as soon as the gang may fit in one.
@@ -150,7 +149,7 @@ mod tests {
     use protocol::capacity::Source;
     use protocol::control::ClusterInfo;
     use protocol::ids::{ClusterName, CommandNumber, GroupName, Incarnation, LogIndex, NodeName, Region, UnixMs};
-    use protocol::resources::{Cpu, Gpus, Memory};
+    use protocol::resources::{Cpu, Gpus, Memory, Resources};
     use protocol::sku::Sku;
     use protocol::workload::{BatchSpec, GroupSpec, OnClusterLoss, Spread};
 

@@ -212,7 +212,7 @@ fn ends_by_node(target: &mut TargetCluster<'_>, shapes: &[GroupShape], ends: &[E
     }
     let healthy = target.healthy();
     let holds = |row: u32, shape: &GroupShape| {
-        shape.zones.accept(healthy.zone(row)) && healthy.on_node(row).members(&shape.each) > 0
+        shape.profiles.accept(healthy.profile(row)) && healthy.on_node(row).members(&shape.each) > 0
     };
     on.retain(|row, _| shapes.iter().any(|shape| holds(*row, shape)));
     let mut nodes: Vec<Vec<usize>> = on.into_values().collect();

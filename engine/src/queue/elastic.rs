@@ -115,6 +115,7 @@ impl<'a> SchedulingPass<'a> {
                 skus: group.sku.iter().cloned().collect(),
                 spread: Spread::None,
                 zones: workload.spec.placement.zones.clone(),
+                constraints: workload.spec.constraints_of(&group.group),
             };
             let gang = std::slice::from_ref(&need);
             let more = needs(gang);

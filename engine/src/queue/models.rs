@@ -74,7 +74,7 @@ impl<'a> SchedulingPass<'a> {
     /// Returns every whole GPU model of the fleet: what a group accepts that names none.
     fn fleet_models(&self) -> Vec<Sku> {
         let all = self.placer.targets.values().flat_map(|target| target.models().skus());
-        let mut models: Vec<Sku> = all.filter(|sku| !sku.is_slice()).cloned().collect();
+        let mut models: Vec<Sku> = all.filter(|sku| sku.is_whole_gpu()).cloned().collect();
         models.sort();
         models.dedup();
         models

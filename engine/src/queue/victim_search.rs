@@ -205,10 +205,13 @@ impl<'a> VictimSearch<'_, '_, 'a> {
             let has_model = |row: u32| {
                 shape.each.gpu_milli == 0 || target.free_capacity.sku(row).is_some_and(|sku| models.contains(&sku))
             };
-            let is_accepted = |row: u32| has_model(row) && shape.zones.accept(target.free_capacity.zone(row));
+            let is_accepted = |row: u32| has_model(row) && shape.profiles.accept(target.free_capacity.profile(row));
             let fits_on = |row: u32| {
                 let on_node = free.get(&row).unwrap_or(target.free_capacity.on_node(row));
-                shape.spread.most(on_node.members(&shape.each))
+                shape
+                    .spread
+                    .most(on_node.members(&shape.each))
+                    .min(shape.profiles.admitted(target.free_capacity.profile(row)))
             };
             let fit = open.iter().filter(|row| is_accepted(**row)).map(|row| fits_on(*row));
             fit.fold(0, u64::saturating_add) >= shape.count

@@ -166,6 +166,10 @@ pub enum Obstacle {
         /// The zones to which members are limited; empty for any.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         zones: Vec<Zone>,
+        /// Nodes that would hold members, but that they may not use.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[n(5, default, level = 3)]
+        excluded: Option<ExcludedNodes>,
     },
     /// The cluster has not enough free capacity for the gang now.
     NoRoom {
@@ -200,6 +204,10 @@ pub enum Obstacle {
         on_avoided: u32,
         /// Why the first of those nodes is avoided, and until when.
         avoided: Option<Avoided>,
+        /// Nodes that have enough free capacity for members, but that they may not use.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[n(13, default, level = 3)]
+        excluded: Option<ExcludedNodes>,
     },
     /// The gang would cost more per hour there than the workload allows, even on the cheapest
     /// models that it accepts.
@@ -272,6 +280,15 @@ pub enum Obstacle {
         /// The required clusters; empty if this one is avoided.
         required: Vec<ClusterName>,
     },
+}
+
+/// Nodes that a group may not use because of a taint, a selector or an extended resource.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
+pub struct ExcludedNodes {
+    /// Their number.
+    pub nodes: u32,
+    /// The reason, as the end of a sentence about the nodes.
+    pub cause: String,
 }
 
 /// Where copies of data are. Only the first few places are named.

@@ -10,6 +10,7 @@ pub(crate) struct NodeValues {
     pub state: NodeState,
     pub free_cpu_milli: u64,
     pub free_memory_mib: u64,
+    pub free_pods: u16,
 }
 
 /// The values of a device that deltas can transmit.
@@ -27,6 +28,7 @@ pub(crate) struct ChangedValues {
     pub state: Bits,
     pub free_cpu_milli: Bits,
     pub free_memory_mib: Bits,
+    pub free_pods: Bits,
     pub device_state: Bits,
     pub activity: Bits,
     pub memory_used_mib: Bits,
@@ -39,6 +41,7 @@ impl ChangedValues {
             state: Bits::new(nodes),
             free_cpu_milli: Bits::new(nodes),
             free_memory_mib: Bits::new(nodes),
+            free_pods: Bits::new(nodes),
             device_state: Bits::new(devices),
             activity: Bits::new(devices),
             memory_used_mib: Bits::new(devices),
@@ -46,14 +49,32 @@ impl ChangedValues {
         }
     }
 
-    fn columns(&self) -> [&Bits; 7] {
-        let Self { state, free_cpu_milli, free_memory_mib, device_state, activity, memory_used_mib, left_milli } = self;
-        [state, free_cpu_milli, free_memory_mib, device_state, activity, memory_used_mib, left_milli]
+    fn columns(&self) -> [&Bits; 8] {
+        let Self {
+            state,
+            free_cpu_milli,
+            free_memory_mib,
+            free_pods,
+            device_state,
+            activity,
+            memory_used_mib,
+            left_milli,
+        } = self;
+        [state, free_cpu_milli, free_memory_mib, free_pods, device_state, activity, memory_used_mib, left_milli]
     }
 
-    fn columns_mut(&mut self) -> [&mut Bits; 7] {
-        let Self { state, free_cpu_milli, free_memory_mib, device_state, activity, memory_used_mib, left_milli } = self;
-        [state, free_cpu_milli, free_memory_mib, device_state, activity, memory_used_mib, left_milli]
+    fn columns_mut(&mut self) -> [&mut Bits; 8] {
+        let Self {
+            state,
+            free_cpu_milli,
+            free_memory_mib,
+            free_pods,
+            device_state,
+            activity,
+            memory_used_mib,
+            left_milli,
+        } = self;
+        [state, free_cpu_milli, free_memory_mib, free_pods, device_state, activity, memory_used_mib, left_milli]
     }
 
     pub fn is_empty(&self) -> bool {

@@ -5,15 +5,17 @@
 //! devices, the API server knows them all.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use protocol::capacity::DeviceState;
+use protocol::capacity::{ANY_PODS, DeviceState};
 use protocol::ids::{AttemptId, MonotonicMs, NodeName};
+use protocol::kubernetes::NodeTraits;
 use protocol::node::PodDevices;
 use protocol::resources::Resources;
 
 use super::device_owners::{DeviceNames, KnownOwners};
 use super::{Device, Row, Table};
-use crate::cluster::allocations::Allocations;
+use crate::cluster::allocations::{Allocation, Allocations};
 use crate::cluster::interface::{ClusterNode, NodePods, PodGpus, PodName};
 use crate::cluster::offer::Offer;
 
@@ -25,14 +27,27 @@ pub const KUBERNETES_SILENT_AFTER_MS: u64 = 30_000;
 pub(super) struct KubernetesNode {
     /// How it allocates its devices.
     pub(super) offer: Offer,
+    pub(super) traits: Arc<NodeTraits>,
+    pub(super) max_pods: u16,
     closed: bool,
     pods: NodePods,
 }
 
 impl KubernetesNode {
-    /// Returns true if the node accepts no new members.
+    /// Returns true if the node accepts no new members, or only those that tolerate its taints.
     pub fn is_closed(&self) -> bool {
-        self.closed
+        self.closed || !self.traits.taints.is_empty()
+    }
+
+    /// Returns the number of pods that can be added. Members count before their pods exist.
+    pub fn free_pods<'a>(&self, on_node: impl Iterator<Item = (&'a AttemptId, &'a Allocation)>) -> u16 {
+        if self.max_pods == ANY_PODS {
+            return ANY_PODS;
+        }
+        let existing = |attempt| self.pods.counts.get(attempt).copied().unwrap_or(0);
+        let coming: usize =
+            on_node.map(|(attempt, allocation)| allocation.members.saturating_sub(existing(attempt))).sum();
+        self.max_pods.saturating_sub(u16::try_from(self.pods.count + coming).unwrap_or(u16::MAX))
     }
 
     /// Returns the resources of pods that are not allocated to an attempt in the table.
@@ -153,12 +168,17 @@ impl Table {
     fn update_kubernetes_node(&mut self, node: ClusterNode, pods: NodePods, now: MonotonicMs) {
         let row = self.row_named(&node.name);
         let at = &mut self.rows[row];
-        let shape = |at: &Row| (at.cpu_milli, at.memory_mib, at.source(), at.sharing(), at.zone.clone());
+        let shape = |at: &Row| {
+            let of_kubernetes = at.kubernetes.as_ref().map(|of| (of.max_pods, of.traits.clone()));
+            (at.cpu_milli, at.memory_mib, at.source(), at.sharing(), at.zone.clone(), of_kubernetes)
+        };
         let before = shape(at);
         let had = at.kubernetes.take().map(|of| of.pods).unwrap_or_default();
         self.kubernetes.update_pod_nodes(&node.name, &had, &pods);
         let (devices, slices) = (usize::from(node.offer.devices()), node.offer.slices);
-        at.kubernetes = Some(KubernetesNode { offer: node.offer, closed: node.closed.is_some(), pods });
+        let (traits, max_pods) = (Arc::new(node.traits), node.max_pods);
+        at.kubernetes =
+            Some(KubernetesNode { offer: node.offer, traits, max_pods, closed: node.closed.is_some(), pods });
         (at.cpu_milli, at.memory_mib, at.zone) = (node.cpu_milli, node.memory_mib, node.zone);
         if slices && at.measured.is_some() {
             // The readings are those of whole GPUs. If the devices stop being slices, the next

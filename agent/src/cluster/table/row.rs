@@ -90,6 +90,7 @@ pub(super) struct Row {
     pub(super) state: NodeState,
     pub(super) free_cpu_milli: u64,
     pub(super) free_memory_mib: u64,
+    pub(super) free_pods: u16,
 }
 
 impl Row {

@@ -16,7 +16,9 @@ pub fn cluster_node(name: &str, devices: u16) -> ClusterNode {
         offer: Offer::whole(devices),
         cpu_milli: 64_000,
         memory_mib: 512_000,
+        max_pods: 110,
         zone: None,
+        traits: Default::default(),
         closed: None,
         passed_over: None,
     }

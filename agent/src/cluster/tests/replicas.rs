@@ -174,7 +174,9 @@ fn a_launch_that_comes_before_the_nodes_are_known_waits_for_them() {
         offer: Offer::whole(8),
         cpu_milli: 64_000,
         memory_mib: 512_000,
+        max_pods: 110,
         zone: None,
+        traits: Default::default(),
         closed: None,
         passed_over: None,
     };

@@ -48,15 +48,13 @@ fn a_node_has_what_kubernetes_gives_out_there_and_the_model_of_its_label() {
 }
 
 #[test]
-fn a_node_takes_nobody_while_it_is_cordoned_not_ready_or_tainted_and_the_reason_is_kept() {
+fn a_node_takes_nobody_while_it_is_cordoned_not_ready_or_out_of_service_and_the_reason_is_kept() {
     let closed = |changes| node(changes).unwrap().closed;
     assert_eq!(closed(json!({"spec": {"unschedulable": true}})).unwrap(), "it is cordoned (spec.unschedulable)");
     let unknown = json!([{"type": "Ready", "status": "Unknown", "reason": "NodeStatusUnknown"}]);
     let error = closed(json!({"status": {"conditions": unknown}})).unwrap();
     assert_eq!(error, "it is not ready (Ready is Unknown: NodeStatusUnknown)");
     let taints = |taints: Value| closed(json!({"spec": {"taints": taints}}));
-    let error = taints(json!([{"key": "team", "value": "a", "effect": "NoSchedule"}])).unwrap();
-    assert_eq!(error, "it has the taint team=a:NoSchedule, which pods of workloads do not tolerate");
     assert!(taints(json!([{"key": "node.kubernetes.io/unreachable", "effect": "NoExecute"}])).is_some());
     assert_eq!(taints(json!([{"key": "team", "effect": "PreferNoSchedule"}])), None);
     assert_eq!(taints(json!([{"key": "nvidia.com/gpu", "value": "present", "effect": "NoSchedule"}])), None);
@@ -189,4 +187,26 @@ fn an_infeasible_resize_takes_nothing() {
         pod(spec, status).unwrap().takes.unwrap().cpu_milli
     };
     assert_eq!((cpu("Infeasible"), cpu("Deferred")), (2_000, 1_000_000));
+}
+
+#[test]
+fn a_node_reports_what_decides_which_pods_may_use_it() {
+    let taints = json!([
+        {"key": "team", "value": "a", "effect": "NoSchedule"},
+        {"key": "soft", "effect": "PreferNoSchedule"},
+        {"key": "nvidia.com/gpu", "effect": "NoSchedule"},
+    ]);
+    let found = node(json!({"spec": {"taints": taints}, "status": {"allocatable": {"rdma/ib": "1k"}}})).unwrap();
+    assert_eq!((found.closed, found.max_pods), (None, 110));
+    assert_eq!(found.traits.taints.iter().map(ToString::to_string).collect::<Vec<_>>(), ["team=a:NoSchedule"]);
+    assert!(found.traits.labels.keys().eq(["nvidia.com/gpu.product"]));
+    assert_eq!(found.traits.resources, [("rdma/ib".to_owned(), 1000)].into());
+    let cordoned = node(json!({"spec": {"taints": taints, "unschedulable": true}})).unwrap();
+    assert_eq!(cordoned.traits.taints, []);
+}
+
+#[test]
+fn accelerators_of_other_vendors_are_devices_with_the_name_of_their_resource() {
+    let found = node(json!({"status": {"allocatable": {"nvidia.com/gpu": "0", "google.com/tpu": "4"}}})).unwrap();
+    assert_eq!((found.sku.unwrap().as_str(), found.offer.devices()), ("google.com/tpu", 4));
 }

@@ -25,7 +25,9 @@ fn node(n: u8, cpu_milli: u64) -> ClusterNode {
         offer,
         cpu_milli,
         memory_mib: 0,
+        max_pods: 110,
         zone: None,
+        traits: Default::default(),
         closed: None,
         passed_over: None,
     }

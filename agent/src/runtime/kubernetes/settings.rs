@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use protocol::ids::ClusterName;
+use protocol::kubernetes::Toleration;
 use protocol::quic::Address;
 
 use crate::kube::federation::FederationId;
@@ -82,6 +83,8 @@ pub struct KubernetesSettings {
     pub pod_annotations: Vec<(String, String)>,
     /// Labels of every member's pod, with the same replacements.
     pub pod_labels: Vec<(String, String)>,
+    /// Tolerations of all pods of attempts.
+    pub tolerations: Vec<Toleration>,
     /// The scheduler that places the pods. `None` is the cluster's default.
     pub scheduler: Option<String>,
     /// The folder for logs of attempts whose pods are gone. `None` if logs are lost with the pods.
@@ -122,6 +125,7 @@ impl KubernetesSettings {
             non_preemptible_priority_class: None,
             pod_annotations: vec![],
             pod_labels: vec![],
+            tolerations: vec![],
             scheduler: None,
             log_folder: None,
             log_retention: LOG_RETENTION,

@@ -45,7 +45,7 @@ fn group() -> impl Strategy<Value = GroupShape> {
         each: Resources { cpu_milli: cpu * 1000, memory_mib: 10, gpu_milli },
         skus: if gpu_milli == 0 { vec![] } else { skus },
         spread: if apart { Spread::Nodes } else { Spread::None },
-        zones: Default::default(),
+        profiles: Default::default(),
     })
 }
 
@@ -63,7 +63,7 @@ fn node(row: u32, (cores, gpus): (u64, u64)) -> NewNode {
     let sku = [None, Some(0), Some(1)][row as usize % 3];
     let all = Resources { cpu_milli: cores * 1000, memory_mib: 1000, gpu_milli: sku.map_or(0, |_| gpus * 1000) };
     let free = FreeResources { beside_faults: row == 4, ..FreeResources::whole(all, Sharing::Any) };
-    NewNode { sku, zone: u8::from(row > NODES / 2), free: Some(free), activity: 0 }
+    NewNode { sku, profile: u8::from(row > NODES / 2), free: Some(free), activity: 0 }
 }
 
 proptest! {

@@ -117,34 +117,35 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { cases: 3000, failure_persistence: None, ..ProptestConfig::default() })]
+            #![proptest_config(ProptestConfig { cases: 3000, failure_persistence: None, ..ProptestConfig::default() })]
 
-        #[test]
-        fn in_two_parts_it_is_what_it_is_at_once_and_never_less_than_the_first_says(
-            asked in prop::collection::vec((each(), 1..40u32, any::<bool>()), 1..12),
-            free in free(),
-            each in each(),
-        ) {
-            let [t4, l4] = ["T4", "L4"].map(Sku::from_driver);
-            let need = |(each, count, picky): (Resources, u32, bool)| GroupNeed {
-                name: GroupName::new("a").expect("a name"),
-                count,
-                each,
-                skus: if picky { vec![t4.clone()] } else { vec![] },
-                spread: Spread::None,
-                zones: Default::default(),
-            };
-            let mut mix = DemandMix::default();
-            mix.add_gang(&asked.into_iter().map(need).collect::<Vec<_>>());
-            let value = WasteModel::new(&mix, &BTreeMap::from([(l4, 100_000), (t4.clone(), 100_000)]));
-            let demand = value.demand(&t4).expect("it is among the fleet's");
-            if free.holds(&each) {
-                let before = value.of_node(demand, &free);
-                let at_once = value.waste(demand, &free, &each, 1);
-                let at_least = value.lower_bound(demand, &free, &before, &each);
-                prop_assert!(at_least.sum() <= at_once.sum(), "{:?} {:?}", at_least, at_once);
-                prop_assert_eq!(value.waste_from_bound(demand, &free, &before, &each, at_least), at_once);
+            #[test]
+            fn in_two_parts_it_is_what_it_is_at_once_and_never_less_than_the_first_says(
+                asked in prop::collection::vec((each(), 1..40u32, any::<bool>()), 1..12),
+                free in free(),
+                each in each(),
+            ) {
+                let [t4, l4] = ["T4", "L4"].map(Sku::from_driver);
+                let need = |(each, count, picky): (Resources, u32, bool)| GroupNeed {
+                    name: GroupName::new("a").expect("a name"),
+                    count,
+                    each,
+                    skus: if picky { vec![t4.clone()] } else { vec![] },
+                    spread: Spread::None,
+                    zones: Default::default(),
+    constraints: None,
+                };
+                let mut mix = DemandMix::default();
+                mix.add_gang(&asked.into_iter().map(need).collect::<Vec<_>>());
+                let value = WasteModel::new(&mix, &BTreeMap::from([(l4, 100_000), (t4.clone(), 100_000)]));
+                let demand = value.demand(&t4).expect("it is among the fleet's");
+                if free.holds(&each) {
+                    let before = value.of_node(demand, &free);
+                    let at_once = value.waste(demand, &free, &each, 1);
+                    let at_least = value.lower_bound(demand, &free, &before, &each);
+                    prop_assert!(at_least.sum() <= at_once.sum(), "{:?} {:?}", at_least, at_once);
+                    prop_assert_eq!(value.waste_from_bound(demand, &free, &before, &each, at_least), at_once);
+                }
             }
         }
-    }
 }

@@ -90,12 +90,13 @@ impl fmt::Display for Obstacle {
             Obstacle::NoSku { group, accepted } => {
                 write!(f, "has no {}, which group {group} needs", list(accepted, " or "))
             }
-            Obstacle::TooSmall { group, needs, holds, spread, zones } => {
+            Obstacle::TooSmall { group, needs, holds, spread, zones, excluded } => {
                 let (members, apart, within) = (members(*needs), apart(*spread), within(zones));
                 write!(
                     f,
                     "too small: group {group} needs {needs} {members}{apart}{within}; even empty, it fits only {holds}"
-                )
+                )?;
+                excluded.iter().try_for_each(|excluded| write!(f, "; {excluded}"))
             }
             Obstacle::NoRoom {
                 group,
@@ -111,6 +112,7 @@ impl fmt::Display for Obstacle {
                 held_by_attempts,
                 on_avoided,
                 avoided,
+                excluded,
             } => {
                 let (amount, apart, within) = (amount(each, sku.as_ref()), apart(*spread), within(zones));
                 write!(f, "group {group} needs {needs} x {amount}{apart}{within}; {fits} fit")?;
@@ -121,6 +123,7 @@ impl fmt::Display for Obstacle {
                     (held_by_attempts, "used by running attempts"),
                 ];
                 held.iter().filter(|(n, _)| **n > 0).try_for_each(|(n, by)| write!(f, "; {n} more {by}"))?;
+                excluded.iter().try_for_each(|excluded| write!(f, "; {excluded}"))?;
                 match avoided {
                     Some(avoided) => write!(f, "; {on_avoided} more on avoided nodes: {avoided}"),
                     None => Ok(()),
@@ -162,6 +165,12 @@ impl fmt::Display for Obstacle {
                 write!(f, "its free capacity is reserved for {first}, which is ahead in the queue")
             }
         }
+    }
+}
+
+impl fmt::Display for super::ExcludedNodes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "nodes that would fit {} ({} of them)", self.cause, self.nodes)
     }
 }
 

@@ -99,7 +99,7 @@ pub(super) fn need(
     };
     let each =
         Resources { cpu_milli: takes.cpu_milli, memory_mib: takes.memory_mib, gpu_milli: units.saturating_mul(1000) };
-    Some(GroupNeed { name, count, each, skus, spread: Spread::default(), zones: Default::default() })
+    Some(GroupNeed { name, count, each, skus, spread: Spread::default(), zones: Default::default(), constraints: None })
 }
 
 /// Reads the requests of init containers. The boolean is true for sidecars, which keep running.

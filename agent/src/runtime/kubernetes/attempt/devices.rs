@@ -31,11 +31,11 @@ pub(super) async fn find(context: &AttemptContext, order: &LaunchOrder) -> Resul
             true => read_slices(context, &first.node).await?,
             false => NodeSlices::default(),
         };
-        if slices.is_empty() && !is_share_or_slice(placement) {
+        if slices.is_empty() && !has_other_name(placement) {
             continue;
         }
         let node = find_node(context, &first.node, &slices).await?;
-        if node.offer.claims.is_none() && !is_share_or_slice(placement) {
+        if node.offer.claims.is_none() && !has_other_name(placement) {
             continue;
         }
         devices.insert(placement.group.clone(), devices_on(&node, placement).map_err(infrastructure)?);
@@ -45,9 +45,8 @@ pub(super) async fn find(context: &AttemptContext, order: &LaunchOrder) -> Resul
 
 /// Returns whether a group's devices have another name than `nvidia.com/gpu`, even if the device
 /// plugin offers them.
-fn is_share_or_slice(placement: &GroupPlacement) -> bool {
-    let is_slice = placement.sku.as_ref().is_some_and(|sku| sku.slice_profile().is_some());
-    is_slice || placement.each.gpu_milli < 1000
+fn has_other_name(placement: &GroupPlacement) -> bool {
+    placement.sku.as_ref().is_some_and(|sku| !sku.is_whole_gpu()) || placement.each.gpu_milli < 1000
 }
 
 async fn find_node(

@@ -10,6 +10,7 @@ mod isolation;
 mod layout;
 mod names;
 mod native;
+mod nodes;
 mod pod;
 mod ray;
 mod resized_cluster;

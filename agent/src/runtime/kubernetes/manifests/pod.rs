@@ -1,26 +1,19 @@
-//! Lays out what the pods of all frameworks share: nodes, resources, environment and security.
+//! Lays out what the pods of all frameworks share: resources, environment and security.
 
 use protocol::control::GroupPlacement;
-use protocol::ids::NodeName;
-use protocol::kubernetes::ZONE;
 use protocol::placement::all_members;
 use protocol::resources::Gpus;
-use protocol::workload::{Framework, Preemptible, SecretUse, Spread};
+use protocol::workload::{Framework, Preemptible, SecretUse};
 use serde_json::{Value, json};
 
 use super::super::kinds::{Kind, Manifest};
-use super::super::labels::{ATTEMPT, GROUP};
-use super::super::records::launch_context::GroupDevices;
-use super::super::settings::Pin;
 use super::error::ManifestError;
 use super::fields::{Access, Volume, amounts, field_variable, literal, member_variable, merge, push, variable};
 use super::guard::DefaultCommand;
 use super::layout::{Layout, PodSecurity};
 use super::names::name;
 use crate::guard::plan::MARK;
-use crate::kube::{GPU, own_name, shared_product};
-
-const HOSTNAME: &str = "kubernetes.io/hostname";
+use crate::kube::GPU;
 
 /// The main container of a pod.
 pub(super) struct Container<'a> {
@@ -39,16 +32,6 @@ impl<'a> Container<'a> {
     pub(super) fn of_image(name: &'a str, image: &'a str, member_name: &str, command: &'a [&'a str]) -> Self {
         let default_command = DefaultCommand::Known(command);
         Self { name, image, command: vec![], default_command, env: vec![member_variable(member_name)] }
-    }
-}
-
-/// Makes pods with this affinity prefer these nodes to all others that they may use.
-pub(super) fn prefer_nodes<'a>(affinity: &mut Value, nodes: impl Iterator<Item = &'a NodeName>) {
-    let nodes: Vec<&str> = nodes.map(NodeName::as_str).collect();
-    if !nodes.is_empty() {
-        let first = json!({"key": HOSTNAME, "operator": "In", "values": nodes});
-        let term = json!({"weight": 100, "preference": {"matchExpressions": [first]}});
-        push(&mut affinity["nodeAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"], [term]);
     }
 }
 
@@ -116,59 +99,6 @@ impl Layout<'_> {
         users.chain(secrets).collect::<Vec<_>>().into_iter().chain(own).collect()
     }
 
-    /// Returns the affinity of a group's pods: the nodes that they may use, and those that they
-    /// should.
-    pub(super) fn affinity(&self, placement: &GroupPlacement) -> Value {
-        let nodes: Vec<&str> = placement.nodes.iter().map(|share| share.node.as_str()).collect();
-        let chosen = json!({"key": HOSTNAME, "operator": "In", "values": nodes});
-        let mut required = vec![];
-        // If claims allocate the devices, their selector checks the model.
-        let by_label = placement.each.gpu_milli > 0 && self.claim(placement).is_none();
-        if let Some(sku) = placement.sku.as_ref().filter(|_| by_label) {
-            // Shared and sliced devices have other labels than whole ones of the same model.
-            let devices = self.devices.get(&placement.group);
-            let label = |what: &str| format!("{}.{what}", own_name(devices.map_or(GPU, |devices| &devices.resource)));
-            let mut products = sku.product_labels();
-            if let Some(GroupDevices { resource, parts: Some(parts), .. }) = devices {
-                products = products.iter().map(|product| shared_product(product, resource)).collect();
-                required.push(json!({"key": label("replicas"), "operator": "In", "values": [parts.to_string()]}));
-            }
-            required.push(json!({"key": label("product"), "operator": "In", "values": products}));
-        }
-        let zones = &self.order.spec.placement.zones.require;
-        if !zones.is_empty() {
-            // The cluster's scheduler may use other nodes than the placement, but not in other
-            // zones.
-            required.push(json!({"key": ZONE, "operator": "In", "values": zones}));
-        }
-        let mut node = json!({});
-        let pin = if self.order.spec.placement.pin { Pin::Required } else { self.settings.pin };
-        match pin {
-            Pin::Required => required.push(chosen),
-            Pin::Preferred => {
-                node["preferredDuringSchedulingIgnoredDuringExecution"] =
-                    json!([{"weight": 100, "preference": {"matchExpressions": [chosen]}}]);
-            }
-        }
-        if !required.is_empty() {
-            node["requiredDuringSchedulingIgnoredDuringExecution"] =
-                json!({"nodeSelectorTerms": [{"matchExpressions": required}]});
-        }
-        let mut affinity = json!({"nodeAffinity": node});
-        if self.order.spec.placement.spread == Spread::Nodes {
-            let alike = json!({ATTEMPT: self.order.attempt.to_string(), GROUP: placement.group});
-            affinity["podAntiAffinity"] = json!({"requiredDuringSchedulingIgnoredDuringExecution": [
-                {"topologyKey": HOSTNAME, "labelSelector": {"matchLabels": alike}},
-            ]});
-        }
-        affinity
-    }
-
-    /// Returns the tolerations for nodes whose taint keeps pods without GPUs away.
-    pub(super) fn tolerations(&self) -> Value {
-        json!([{"key": GPU, "operator": "Exists", "effect": "NoSchedule"}])
-    }
-
     /// Returns a container's security context. Images define the rest, unless the namespace
     /// requires more.
     pub(super) fn container_security(&self) -> Value {
@@ -212,7 +142,7 @@ impl Layout<'_> {
                 "enableServiceLinks": false,
                 "securityContext": self.pod_security(),
                 "affinity": self.affinity(placement),
-                "tolerations": self.tolerations(),
+                "tolerations": self.tolerations(Some(placement)),
                 "containers": [main],
             },
         });

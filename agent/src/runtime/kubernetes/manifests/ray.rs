@@ -7,6 +7,7 @@
 //! differently.
 
 use protocol::control::GroupPlacement;
+use protocol::kubernetes::is_other_accelerator;
 use serde_json::{Value, json};
 
 use super::super::kinds::{Kind, Manifest};
@@ -116,7 +117,7 @@ pub(super) fn set_dashboard_timeout(head: &mut Value) {
 /// by itself, but not slices, shares and claims.
 fn start_parameters(layout: &Layout<'_>, placement: &GroupPlacement) -> Value {
     let mut parameters = json!({"num-cpus": placement.each.cpu_milli.div_ceil(1000).to_string()});
-    if layout.devices.contains_key(&placement.group) {
+    if layout.devices.get(&placement.group).is_some_and(|devices| !is_other_accelerator(&devices.resource)) {
         parameters["num-gpus"] = json!(placement.each.gpus().to_string());
     }
     parameters
@@ -140,7 +141,7 @@ pub(super) fn submitter_template(layout: &Layout<'_>, image: &str) -> Value {
             "restartPolicy": "Never",
             "automountServiceAccountToken": false,
             "securityContext": layout.pod_security(),
-            "tolerations": layout.tolerations(),
+            "tolerations": layout.tolerations(None),
             "containers": [container],
         },
     });

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::super::kinds::Kind;
 use super::super::records::size::WorkerTarget;
 use super::layout::Manifests;
-use super::pod::prefer_nodes;
+use super::nodes::prefer_nodes;
 
 /// Returns the cluster with these targets, and with the affinity of `manifests`, which are laid out
 /// for the new size. Returns `None` if the cluster has these targets already.

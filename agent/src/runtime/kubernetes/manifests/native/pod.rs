@@ -8,9 +8,7 @@ use super::super::error::ManifestError;
 use super::super::fields::{list, map, member_variable, merge, push};
 use super::super::guard::DefaultCommand;
 use super::super::layout::{Layout, PodSecurity};
-
-const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
-const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
+use super::super::nodes::{PREFERRED, REQUIRED};
 
 impl Layout<'_> {
     /// Makes a template one of a group's pods. `default` is the command of the first container if
@@ -117,9 +115,9 @@ impl Layout<'_> {
         let decided = self.affinity(placement);
         let spec = &mut template["spec"];
         let tolerations = list(&mut spec["tolerations"]);
-        for toleration in self.tolerations().as_array().into_iter().flatten() {
-            if !tolerations.contains(toleration) {
-                tolerations.push(toleration.clone());
+        for toleration in self.tolerations(Some(placement)) {
+            if !tolerations.contains(&toleration) {
+                tolerations.push(toleration);
             }
         }
         let affinity = map(&mut spec["affinity"]);
@@ -128,19 +126,28 @@ impl Layout<'_> {
         if let Some(preferred) = ours[PREFERRED].as_array() {
             push(&mut node[PREFERRED], preferred.iter().cloned());
         }
-        if let Some(expressions) = ours[REQUIRED]["nodeSelectorTerms"][0]["matchExpressions"].as_array() {
+        if let Some(our_terms) = ours[REQUIRED]["nodeSelectorTerms"].as_array() {
             let terms = list(&mut node[REQUIRED]["nodeSelectorTerms"]);
             if terms.is_empty() {
                 terms.push(json!({}));
             }
-            // A node may match any of the terms, so each of them gets our expressions.
-            for term in terms {
-                push(&mut term["matchExpressions"], expressions.iter().cloned());
-            }
+            // A node must match one of the template's terms and one of ours.
+            *terms = terms.iter().flat_map(|term| our_terms.iter().map(|ours| both(term, ours))).collect();
         }
         if let Some(apart) = decided["podAntiAffinity"][REQUIRED].as_array() {
             let pods = affinity.entry("podAntiAffinity").or_insert_with(|| json!({}));
             push(&mut pods[REQUIRED], apart.iter().cloned());
         }
     }
+}
+
+/// Returns a term with the conditions of two others.
+fn both(first: &Value, second: &Value) -> Value {
+    let mut term = first.clone();
+    for kind in ["matchExpressions", "matchFields"] {
+        if let Some(conditions) = second[kind].as_array() {
+            push(map(&mut term).entry(kind).or_insert(Value::Null), conditions.iter().cloned());
+        }
+    }
+    term
 }

@@ -1,0 +1,31 @@
+//! Finds the taint, selector or extended resource that keeps a group from nodes where it would fit.
+
+use protocol::kubernetes::Mismatch;
+use protocol::workload::GroupNeed;
+
+use super::clusters::TargetCluster;
+use super::free_resources::FreeResources;
+use crate::capacity::NodeCapacity;
+use crate::state::reasons::ExcludedNodes;
+
+/// The longest description of a cause, in characters. Decisions are in the log, and a selector can have
+/// thousands of values.
+const MAX_CAUSE: usize = 200;
+
+/// Returns the nodes on which a member would fit if it might use them. A taint is named before other
+/// causes, because such a node is one that the group asks for.
+pub(super) fn excluded_nodes(
+    target: &TargetCluster<'_>,
+    need: &GroupNeed,
+    free: impl Fn(u32, &NodeCapacity) -> FreeResources,
+) -> Option<ExcludedNodes> {
+    let mismatches = (0u32..).zip(target.nodes()).filter_map(|(row, node)| {
+        let mismatch = node.traits.as_ref()?.admits(need.constraints.as_deref()).err()?;
+        let has_model = need.each.gpu_milli == 0 || node.sku.as_ref().is_some_and(|sku| need.accepts(sku));
+        (has_model && need.zones.allow(node.zone.as_ref()) && free(row, node).holds(&need.each)).then_some(mismatch)
+    });
+    let all: Vec<Mismatch<'_>> = mismatches.collect();
+    let cause = all.iter().find(|mismatch| matches!(mismatch, Mismatch::Taint(_))).or(all.first())?;
+    let nodes = all.iter().filter(|other| *other == cause).count() as u32;
+    Some(ExcludedNodes { nodes, cause: cause.to_string().chars().take(MAX_CAUSE).collect() })
+}

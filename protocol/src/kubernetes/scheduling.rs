@@ -1,0 +1,263 @@
+//! Which nodes a pod may use, apart from free capacity: taints and tolerations, labels and selectors, and
+//! extended resources that are not accelerators.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+
+use record::Record;
+use serde::{Deserialize, Serialize};
+
+use super::{PRODUCT, ZONE};
+
+/// The labels of nodes that agents report. Each has few values in a cluster: with a label that differs on
+/// every node, the planner could no longer treat nodes as equivalent.
+pub const REPORTED_LABELS: [&str; 22] = [
+    "agentpool",
+    "cloud.google.com/compute-class",
+    "cloud.google.com/gke-accelerator",
+    "cloud.google.com/gke-nodepool",
+    "cloud.google.com/gke-spot",
+    "cloud.google.com/gke-tpu-accelerator",
+    "cloud.google.com/gke-tpu-topology",
+    "eks.amazonaws.com/capacityType",
+    "eks.amazonaws.com/nodegroup",
+    "karpenter.sh/capacity-type",
+    "karpenter.sh/nodepool",
+    "kubernetes.azure.com/agentpool",
+    "kubernetes.azure.com/scalesetpriority",
+    "kubernetes.io/arch",
+    "kubernetes.io/os",
+    "node.kubernetes.io/instance-type",
+    "nvidia.com/gpu.family",
+    "nvidia.com/gpu.memory",
+    "nvidia.com/gpu.replicas",
+    PRODUCT,
+    "topology.kubernetes.io/region",
+    ZONE,
+];
+
+/// The properties of a node that decide which pods may use it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Record)]
+pub struct NodeTraits {
+    /// The taints that keep pods away, except those that all of Tidewater's pods tolerate.
+    pub taints: Vec<Taint>,
+    /// Its labels, as far as they are [`REPORTED_LABELS`].
+    pub labels: BTreeMap<String, String>,
+    /// The allocatable units of extended resources other than accelerators, such as `rdma/ib`.
+    pub resources: BTreeMap<String, u64>,
+}
+
+/// A taint of a node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Record)]
+pub struct Taint {
+    /// Its key.
+    pub key: String,
+    /// Its value, which may be empty.
+    pub value: String,
+    /// `NoSchedule` or `NoExecute`.
+    pub effect: String,
+}
+
+impl fmt::Display for Taint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { key, value, effect } = self;
+        write!(f, "{key}{}{value}:{effect}", if value.is_empty() { "" } else { "=" })
+    }
+}
+
+/// A toleration of a pod. A part that is `None` matches every taint.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Record)]
+pub struct Toleration {
+    /// The taint's key.
+    pub key: Option<String>,
+    /// The taint's value.
+    pub value: Option<String>,
+    /// The taint's effect.
+    pub effect: Option<String>,
+}
+
+impl Toleration {
+    /// Returns the toleration that Kubernetes gives to pods that request an extended resource
+    /// (`ExtendedResourceToleration`).
+    pub fn of_resource(resource: &str) -> Self {
+        Self { key: Some(resource.to_owned()), value: None, effect: Some("NoSchedule".to_owned()) }
+    }
+
+    /// Returns true if it tolerates this taint.
+    pub fn tolerates(&self, taint: &Taint) -> bool {
+        let matches = |own: &Option<String>, other: &String| own.as_ref().is_none_or(|own| own == other);
+        matches(&self.key, &taint.key) && matches(&self.value, &taint.value) && matches(&self.effect, &taint.effect)
+    }
+}
+
+impl FromStr for Toleration {
+    type Err = String;
+
+    /// Parses `KEY[=VALUE][:EFFECT]`, as `kubectl taint` writes taints.
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (rest, effect) = text.split_once(':').map_or((text, None), |(rest, effect)| (rest, Some(effect)));
+        let (key, value) = rest.split_once('=').map_or((rest, None), |(key, value)| (key, Some(value)));
+        if !super::is_label_key(key)
+            || !value.is_none_or(super::is_label_value)
+            || !matches!(effect, None | Some("NoSchedule" | "NoExecute" | "PreferNoSchedule"))
+        {
+            return Err(format!("{text:?}: write KEY[=VALUE][:EFFECT], such as sku=gpu:NoSchedule"));
+        }
+        Ok(Self { key: Some(key.to_owned()), value: value.map(str::to_owned), effect: effect.map(str::to_owned) })
+    }
+}
+
+/// A condition on one label of a node.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Record)]
+pub struct LabelRequirement {
+    /// The label.
+    pub key: String,
+    /// The comparison.
+    pub operator: LabelOperator,
+    /// The values that it is compared with.
+    pub values: Vec<String>,
+}
+
+/// An operator of a node selector, with Kubernetes' name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Record)]
+pub enum LabelOperator {
+    /// The label has one of the values.
+    In,
+    /// The label is missing, or has none of the values.
+    NotIn,
+    /// The node has the label.
+    Exists,
+    /// The node does not have the label.
+    DoesNotExist,
+    /// The label is a greater number than the value.
+    Gt,
+    /// The label is a smaller number than the value.
+    Lt,
+}
+
+impl LabelRequirement {
+    fn is_met(&self, node: &NodeTraits) -> bool {
+        let label = node.labels.get(&self.key);
+        let number = |text: Option<&String>| text?.parse::<i64>().ok();
+        let numbers = || number(label).zip(number(self.values.first()));
+        match self.operator {
+            LabelOperator::In => label.is_some_and(|label| self.values.contains(label)),
+            LabelOperator::NotIn => !label.is_some_and(|label| self.values.contains(label)),
+            LabelOperator::Exists => label.is_some(),
+            LabelOperator::DoesNotExist => label.is_none(),
+            LabelOperator::Gt => numbers().is_some_and(|(label, bound)| label > bound),
+            LabelOperator::Lt => numbers().is_some_and(|(label, bound)| label < bound),
+        }
+    }
+}
+
+impl fmt::Display for LabelRequirement {
+    /// Formats it as kubectl's selectors are written.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (key, values) = (&self.key, self.values.join(","));
+        match self.operator {
+            LabelOperator::In if self.values.len() == 1 => write!(f, "{key}={values}"),
+            LabelOperator::In => write!(f, "{key} in ({values})"),
+            LabelOperator::NotIn => write!(f, "{key} notin ({values})"),
+            LabelOperator::Exists => write!(f, "{key}"),
+            LabelOperator::DoesNotExist => write!(f, "!{key}"),
+            LabelOperator::Gt => write!(f, "{key}>{values}"),
+            LabelOperator::Lt => write!(f, "{key}<{values}"),
+        }
+    }
+}
+
+/// The demands of a manifest's pods on their nodes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Record)]
+#[serde(rename_all = "camelCase")]
+pub struct PodConstraints {
+    /// Its tolerations.
+    pub tolerations: Vec<Toleration>,
+    /// Conditions that a node must all meet.
+    pub selector: Vec<LabelRequirement>,
+    /// Lists of conditions, one of which a node must meet completely. Empty if there are none.
+    pub terms: Vec<Vec<LabelRequirement>>,
+    /// The requested units of extended resources other than accelerators.
+    pub resources: BTreeMap<String, u64>,
+    /// True if the order of the accepted GPU models is no preference.
+    pub has_equal_models: bool,
+}
+
+/// The reason why a pod can't use a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mismatch<'a> {
+    /// The node does not meet this condition.
+    Label(&'a LabelRequirement),
+    /// The node has too little of this resource.
+    Resource(&'a str),
+    /// The pod does not tolerate this taint.
+    Taint(&'a Taint),
+}
+
+impl fmt::Display for Mismatch<'_> {
+    /// Formats it as what nodes do.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Mismatch::Label(requirement) => write!(f, "don't match its selector {requirement}"),
+            Mismatch::Resource(resource) => write!(f, "offer too little {resource}"),
+            Mismatch::Taint(taint) => write!(f, "have the taint {taint}, which it does not tolerate"),
+        }
+    }
+}
+
+impl NodeTraits {
+    /// Returns how many pods with these constraints the node's extended resources suffice for.
+    ///
+    /// # Errors
+    /// No such pod may use the node.
+    pub fn admits<'a>(&'a self, pod: Option<&'a PodConstraints>) -> Result<u64, Mismatch<'a>> {
+        let mut most = u64::MAX;
+        if let Some(pod) = pod {
+            let unmet = |all: &'a [LabelRequirement]| all.iter().find(|requirement| !requirement.is_met(self));
+            let of_terms =
+                || pod.terms.iter().map(|term| unmet(term)).reduce(|first, other| other.and(first)).flatten();
+            if let Some(requirement) = unmet(&pod.selector).or_else(of_terms) {
+                return Err(Mismatch::Label(requirement));
+            }
+            for (resource, units) in &pod.resources {
+                most = most.min(self.resources.get(resource).map_or(0, |offered| offered / units.max(&1)));
+                if most == 0 {
+                    return Err(Mismatch::Resource(resource));
+                }
+            }
+        }
+        let is_tolerated = |taint: &Taint| pod.is_some_and(|pod| pod.tolerations.iter().any(|t| t.tolerates(taint)));
+        self.taints.iter().find(|taint| !is_tolerated(taint)).map_or(Ok(most), |taint| Err(Mismatch::Taint(taint)))
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_toleration_matches_as_in_kubernetes() {
+        let taint = Taint { key: "sku".into(), value: "gpu".into(), effect: "NoSchedule".into() };
+        let tolerates = |text: &str| text.parse::<Toleration>().unwrap().tolerates(&taint);
+        assert!(["sku", "sku=gpu", "sku:NoSchedule", "sku=gpu:NoSchedule"].into_iter().all(tolerates));
+        assert!(!["other", "sku=", "sku=cpu", "sku:NoExecute"].into_iter().any(tolerates));
+        assert!(["", "=gpu", "sku:Never", "a b"].iter().all(|text| text.parse::<Toleration>().is_err()));
+    }
+
+    #[test]
+    fn one_term_suffices_and_resources_limit_the_pods() {
+        let (labels, resources) = ([(PRODUCT.into(), "L4".into())].into(), [("rdma/ib".into(), 5)].into());
+        let node = NodeTraits { taints: vec![], labels, resources };
+        let term = |operator| vec![LabelRequirement { key: PRODUCT.into(), operator, values: vec!["L4".into()] }];
+        let mut pod = PodConstraints { terms: vec![term(LabelOperator::NotIn)], ..PodConstraints::default() };
+        let mismatch = node.admits(Some(&pod)).unwrap_err().to_string();
+        assert_eq!(mismatch, "don't match its selector nvidia.com/gpu.product notin (L4)");
+        pod.terms.push(term(LabelOperator::In));
+        pod.resources.insert("rdma/ib".into(), 2);
+        assert_eq!(node.admits(Some(&pod)), Ok(2));
+        pod.resources.insert("example.com/dongle".into(), 1);
+        assert_eq!(node.admits(Some(&pod)), Err(Mismatch::Resource("example.com/dongle")));
+    }
+}

@@ -24,8 +24,9 @@ use crate::sku::{self, Sku};
 
 pub use clusters::ClusterSpec;
 pub use native::{
-    MAX_NATIVE, NativeGang, NativeManifest, POOL_LABEL, PRIORITY_ANNOTATION, is_native, native_kind, without_server,
-    workload_of,
+    DEFAULT_REQUESTS_ANNOTATION, DefaultRequests, INTERACTIVE_MODE, MAX_NATIVE, NativeGang, NativeManifest, POOL_LABEL,
+    PRIORITY_ANNOTATION, QUEUE_LABEL, field_path, is_native, memory_beside_heap, native_kind, pod_templates,
+    spark_container, visit_config_maps, without_server, workload_of,
 };
 pub use placement::{PlacementSpec, RegionSpec, Spread, Wanted, ZoneSpec};
 pub use ray_version::RAY_WITH_TOKENS;
@@ -479,10 +480,13 @@ impl WorkloadSpec {
     }
 
     /// Returns the groups whose size can change, each with its smallest and largest number of
-    /// members. Only Ray's workers are elastic.
+    /// members: Ray's workers, and the executors of a `SparkApplication`.
     pub fn elastic(&self) -> impl Iterator<Item = (&GroupName, u32, u32)> {
         let workers = self.ray.iter().flat_map(|ray| &ray.workers);
-        workers.filter(|g| g.least() < g.most()).map(|g| (&g.name, g.least(), g.most()))
+        let native = self.manifest.iter().filter_map(NativeManifest::gang).flat_map(|gang| {
+            gang.groups.iter().filter_map(|g| Some((&g.name, g.count, *gang.max_members.get(&g.name)?)))
+        });
+        workers.filter(|g| g.least() < g.most()).map(|g| (&g.name, g.least(), g.most())).chain(native)
     }
 
     /// Returns the demands of a group's pods on their nodes.

@@ -69,6 +69,10 @@ rules:
   - apiGroups: [""]
     resources: [resourcequotas]
     verbs: [list]
+  # The default requests of a namespace take precedence over Tidewater's.
+  - apiGroups: [""]
+    resources: [limitranges]
+    verbs: [list]
   # Identifies a node by the token of its pod.
   - apiGroups: [authentication.k8s.io]
     resources: [tokenreviews]

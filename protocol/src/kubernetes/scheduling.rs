@@ -137,8 +137,8 @@ pub enum LabelOperator {
 }
 
 impl LabelRequirement {
-    fn is_met(&self, node: &NodeTraits) -> bool {
-        let label = node.labels.get(&self.key);
+    /// Returns true if a node meets it whose label has this value.
+    pub fn allows(&self, label: Option<&String>) -> bool {
         let number = |text: Option<&String>| text?.parse::<i64>().ok();
         let numbers = || number(label).zip(number(self.values.first()));
         match self.operator {
@@ -214,7 +214,9 @@ impl NodeTraits {
     pub fn admits<'a>(&'a self, pod: Option<&'a PodConstraints>) -> Result<u64, Mismatch<'a>> {
         let mut most = u64::MAX;
         if let Some(pod) = pod {
-            let unmet = |all: &'a [LabelRequirement]| all.iter().find(|requirement| !requirement.is_met(self));
+            let unmet = |all: &'a [LabelRequirement]| {
+                all.iter().find(|requirement| !requirement.allows(self.labels.get(&requirement.key)))
+            };
             let of_terms =
                 || pod.terms.iter().map(|term| unmet(term)).reduce(|first, other| other.and(first)).flatten();
             if let Some(requirement) = unmet(&pod.selector).or_else(of_terms) {

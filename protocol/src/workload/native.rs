@@ -5,23 +5,33 @@
 //! sent to the agent of the chosen cluster. Missing fields get the defaults of KubeRay 1.6, the
 //! Spark operator 2.5 and Kubernetes.
 
+mod complete;
 mod field;
 mod job;
+mod parts;
 mod pod;
 mod ray;
+mod selectors;
 mod spark;
 #[cfg(test)]
 mod tests;
+
+use std::collections::BTreeMap;
 
 use record::Record;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
 
-use self::field::{ManifestField, SpecErrors};
+use self::field::{Findings, ManifestField};
 use super::{Framework, GroupNeed, SpecError, WorkloadSpec};
 use crate::api::{API_VERSION, Metadata, WorkloadObject};
-use crate::ids::{Namespace, PoolName, WorkloadName};
+use crate::ids::{BadName, GroupName, Namespace, PoolName, WorkloadName};
 use crate::pool::PoolPath;
+
+pub use complete::{DEFAULT_REQUESTS_ANNOTATION, DefaultRequests};
+pub use parts::{field_path, pod_templates, visit_config_maps};
+pub use ray::INTERACTIVE_MODE;
+pub use spark::{memory_beside_heap, spark_container};
 
 /// The longest manifest, in bytes of JSON. It must fit into the record of an attempt, with
 /// everything else there.
@@ -30,6 +40,8 @@ pub const MAX_NATIVE: usize = 256 * 1024;
 const FIELD: &str = "spec.manifest";
 /// The label of a manifest that names the workload's pool.
 pub const POOL_LABEL: &str = "tidewater.dev/pool";
+/// Kueue's label for the queue of a job. It names the pool, if there is one of that name.
+pub const QUEUE_LABEL: &str = "kueue.x-k8s.io/queue-name";
 /// The annotation of a manifest with the workload's priority.
 pub const PRIORITY_ANNOTATION: &str = "tidewater.dev/priority";
 
@@ -49,6 +61,21 @@ pub struct NativeGang {
     pub framework: Framework,
     /// Its groups, the head or driver first. A manifest can't keep their members on separate nodes.
     pub groups: Vec<GroupNeed>,
+    /// The largest number of members of the groups that autoscale.
+    #[n(2, default, level = 3)]
+    pub max_members: BTreeMap<GroupName, u32>,
+    /// True if the object must have the workload's name, because its pods find each other by it.
+    #[n(3, default, level = 3)]
+    pub keeps_name: bool,
+    /// True if replicas below feature level 3, which read the manifest again, would reject it.
+    #[n(4, default, level = 3)]
+    needs_level_3: bool,
+}
+
+impl NativeGang {
+    fn new(framework: Framework, groups: Vec<GroupNeed>) -> Self {
+        Self { framework, groups, max_members: BTreeMap::new(), keeps_name: false, needs_level_3: false }
+    }
 }
 
 /// The supported kinds, with their `apiVersion`, `kind` and framework.
@@ -71,9 +98,25 @@ pub fn native_kind(framework: Framework) -> &'static str {
 impl NativeManifest {
     /// Reads the requests of a manifest.
     pub fn new(object: &Value) -> Self {
-        let mut errors = SpecErrors::default();
-        let gang = read(object, FIELD, &mut errors).filter(|_| errors.is_empty());
-        Self { text: object.to_string(), gang }
+        Self { text: object.to_string(), gang: read(object, FIELD, &mut Findings::default()) }
+    }
+
+    /// Completes a manifest that is submitted, and returns warnings for its author. They name its own fields.
+    pub fn complete(&mut self, defaults: DefaultRequests) -> Vec<SpecError> {
+        let (mut object, mut findings) = (self.object(), Findings::default());
+        if read(&object, "", &mut findings).is_some() {
+            complete::complete(&mut object, "", defaults, &mut findings);
+            *self = Self::new(&object);
+        }
+        findings.warnings
+    }
+
+    /// Drops what was read for feature level 3, as far as the workload can run without it.
+    pub fn for_level_2(&mut self) {
+        if let Some(gang) = &mut self.gang {
+            gang.keeps_name = false;
+            gang.groups.iter_mut().for_each(|group| group.constraints = None);
+        }
     }
 
     /// Returns the gang, or `None` if the manifest has errors.
@@ -86,15 +129,18 @@ impl NativeManifest {
         serde_json::from_str(&self.text).unwrap_or_default()
     }
 
-    /// Returns all errors, each with its field.
+    /// Returns all errors, each with its field. A manifest that had none when it was read never has any: the
+    /// log must lead to the same state when later releases read manifests by other rules.
     pub fn problems(&self) -> Vec<SpecError> {
-        let mut errors = SpecErrors::default();
         if self.text.len() > MAX_NATIVE {
             let problem = format!("it has {} bytes; at most {MAX_NATIVE} are allowed", self.text.len());
             return vec![SpecError { field: FIELD.into(), problem }];
         }
-        read(&self.object(), FIELD, &mut errors);
-        errors.into_inner()
+        let mut findings = Findings::default();
+        if self.gang.is_none() {
+            read(&self.object(), FIELD, &mut findings);
+        }
+        findings.errors
     }
 
     /// Returns a Spark property of the manifest.
@@ -120,20 +166,26 @@ impl<'de> Deserialize<'de> for NativeManifest {
 /// namespace. A label can name its pool, and an annotation its priority. Errors name the fields of
 /// the manifest.
 pub fn workload_of(object: &Value) -> Result<WorkloadObject, Vec<SpecError>> {
-    let mut errors = SpecErrors::default();
+    let mut findings = Findings::default();
     let root = ManifestField::root(object, "");
     let metadata = root.get("metadata");
-    let name = metadata.get("name").parse_required(WorkloadName::new, "set a name", &mut errors);
+    let name = metadata.get("name").parse_required(
+        without_placeholder(WorkloadName::new),
+        "set a name or generateName",
+        &mut findings,
+    );
     let namespace = metadata.get("namespace");
-    let namespace =
-        namespace.is_set().then(|| namespace.parse_required(Namespace::new, "set a namespace", &mut errors)).flatten();
+    let namespace = namespace
+        .is_set()
+        .then(|| namespace.parse_required(without_placeholder(Namespace::new), "set a namespace", &mut findings))
+        .flatten();
     let pool = metadata.get("labels").get(POOL_LABEL);
-    let pool = pool.is_set().then(|| pool.parse_required(PoolName::new, "set a pool", &mut errors)).flatten();
+    let pool = pool.is_set().then(|| pool.parse_required(PoolName::new, "set a pool", &mut findings)).flatten();
     let priority = metadata.get("annotations").get(PRIORITY_ANNOTATION);
     let whole = |text: &str| text.parse::<i32>().map_err(|_| "it is not a whole number between -2^31 and 2^31");
-    let priority = priority.is_set().then(|| priority.parse_required(whole, "set a number", &mut errors)).flatten();
-    read(object, "", &mut errors);
-    let Some(name) = name.filter(|_| errors.is_empty()) else { return Err(errors.into_inner()) };
+    let priority = priority.is_set().then(|| priority.parse_required(whole, "set a number", &mut findings)).flatten();
+    read(object, "", &mut findings);
+    let Some(name) = name.filter(|_| findings.errors.is_empty()) else { return Err(findings.errors) };
     let manifest = Some(NativeManifest::new(object));
     let spec = WorkloadSpec {
         pool: pool.map(PoolPath::from),
@@ -158,7 +210,8 @@ pub fn workload_of(object: &Value) -> Result<WorkloadObject, Vec<SpecError>> {
     })
 }
 
-fn read(object: &Value, field: &str, errors: &mut SpecErrors) -> Option<NativeGang> {
+/// Returns the gang, or `None` if there are errors.
+fn read(object: &Value, field: &str, findings: &mut Findings) -> Option<NativeGang> {
     let root = ManifestField::root(object, field);
     let text_field = |name: &str| object.get(name).and_then(Value::as_str).unwrap_or_default();
     let (version, kind) = (text_field("apiVersion"), text_field("kind"));
@@ -166,24 +219,34 @@ fn read(object: &Value, field: &str, errors: &mut SpecErrors) -> Option<NativeGa
     let Some((wanted, _, framework)) = known else {
         let kinds: Vec<String> = KINDS.iter().map(|(version, kind, _)| format!("{kind} ({version})")).collect();
         root.get("kind")
-            .report(format!("{kind:?} manifests are not supported: submit one of {}", kinds.join(", ")), errors);
+            .report(format!("{kind:?} manifests are not supported: submit one of {}", kinds.join(", ")), findings);
         return None;
     };
     if version != *wanted {
-        root.get("apiVersion").report(format!("it is {version:?}: a {kind} must have {wanted}"), errors);
+        root.get("apiVersion").report(format!("it is {version:?}: a {kind} must have {wanted}"), findings);
         return None;
     }
     let spec = root.get("spec");
     if !spec.value().is_some_and(Value::is_object) {
-        spec.report("it is missing: describe what to run", errors);
+        spec.report("it is missing: describe what to run", findings);
         return None;
     }
-    let groups = match framework {
-        Framework::Ray => ray::groups(&spec, errors),
-        Framework::Spark => spark::groups(&spec, errors),
-        Framework::Batch => job::groups(&spec, errors),
+    let gang = match framework {
+        Framework::Ray => ray::gang(&spec, findings),
+        Framework::Spark => spark::gang(&spec, findings),
+        Framework::Batch => job::gang(&spec, findings),
     };
-    Some(NativeGang { framework: *framework, groups })
+    findings.errors.is_empty().then_some(NativeGang { needs_level_3: findings.needs_level_3, ..gang })
+}
+
+/// Returns a parser of names that tells if its text is still a template.
+fn without_placeholder<'t, T>(parse: impl Fn(&'t str) -> Result<T, BadName>) -> impl Fn(&'t str) -> Result<T, String> {
+    move |text| {
+        parse(text).map_err(|cause| match text.contains(['$', '<', '{']) {
+            true => format!("{:?} has a placeholder: replace it first, for example with envsubst", cause.text),
+            false => cause.to_string(),
+        })
+    }
 }
 
 /// Returns the labels and annotations, without other metadata that an API server or controller

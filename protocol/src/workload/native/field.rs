@@ -5,18 +5,13 @@ use serde_json::Value;
 use crate::kubernetes::{BadQuantity, Quantity};
 use crate::workload::SpecError;
 
-/// The errors of a manifest.
+/// The errors and warnings of a manifest.
 #[derive(Debug, Default)]
-pub(super) struct SpecErrors(Vec<SpecError>);
-
-impl SpecErrors {
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    pub(super) fn into_inner(self) -> Vec<SpecError> {
-        self.0
-    }
+pub(super) struct Findings {
+    pub(super) errors: Vec<SpecError>,
+    pub(super) warnings: Vec<SpecError>,
+    /// True if replicas below feature level 3 would reject the manifest even once it is completed.
+    pub(super) needs_level_3: bool,
 }
 
 /// A field of a manifest, which may be missing.
@@ -44,7 +39,7 @@ impl<'a> ManifestField<'a> {
     }
 
     /// Returns the entries of a list. A missing list is empty. Reports an error if it isn't a list.
-    pub(super) fn list(&self, errors: &mut SpecErrors) -> Vec<Self> {
+    pub(super) fn list(&self, findings: &mut Findings) -> Vec<Self> {
         match self.value() {
             None => vec![],
             Some(Value::Array(entries)) => {
@@ -52,10 +47,26 @@ impl<'a> ManifestField<'a> {
                 entries.iter().enumerate().map(entry).collect()
             }
             Some(_) => {
-                self.report("it is not a list", errors);
+                self.report("it is not a list", findings);
                 vec![]
             }
         }
+    }
+
+    /// Returns the fields of an object with their names.
+    pub(super) fn entries(&self) -> Vec<(&'a str, Self)> {
+        let names = self.value().and_then(Value::as_object).into_iter().flat_map(|all| all.keys());
+        names.map(|name| (name.as_str(), self.get(name))).collect()
+    }
+
+    /// Returns this field if it is set, else the other.
+    pub(super) fn or(self, other: Self) -> Self {
+        if self.is_set() || !other.is_set() { self } else { other }
+    }
+
+    /// Returns a string, or `None` for any other value.
+    pub(super) fn as_str(&self) -> Option<&'a str> {
+        self.value()?.as_str()
     }
 
     /// Returns the value, or `None` if it is missing or `null`.
@@ -68,28 +79,34 @@ impl<'a> ManifestField<'a> {
     }
 
     /// Returns a string, or `None` if it is missing. Reports an error if it isn't a string.
-    pub(super) fn text(&self, errors: &mut SpecErrors) -> Option<&'a str> {
+    pub(super) fn text(&self, findings: &mut Findings) -> Option<&'a str> {
         let value = self.value()?;
         let text = value.as_str();
         if text.is_none() {
-            self.report("it is not a string", errors);
+            self.report("it is not a string", findings);
         }
         text
     }
 
-    /// Returns true if the value is `true`.
+    /// Returns true if the value is `true`, also as the text of a Spark property.
     pub(super) fn is_true(&self) -> bool {
         self.value() == Some(&Value::Bool(true))
+            || self.as_str().is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
     }
 
     /// Returns a whole number, or `None` if it is missing. Reports an error for any other value.
-    pub(super) fn count(&self, errors: &mut SpecErrors) -> Option<u32> {
+    pub(super) fn count(&self, findings: &mut Findings) -> Option<u32> {
         let value = self.value()?;
         let count = value.as_u64().and_then(|count| u32::try_from(count).ok());
         if count.is_none() {
-            self.report(format!("{value} is not a whole number from 0 to 2^32"), errors);
+            self.report(format!("{value} is not a whole number from 0 to 2^32"), findings);
         }
         count
+    }
+
+    /// Returns a whole number like [`Self::count`], also from the text of a Spark property.
+    pub(super) fn count_or_property(&self, findings: &mut Findings) -> Option<u32> {
+        self.as_str().and_then(|text| text.trim().parse().ok()).or_else(|| self.count(findings))
     }
 
     /// Returns a quantity, converted by `read`, or `None` if it is missing. Reports an error if it
@@ -97,12 +114,12 @@ impl<'a> ManifestField<'a> {
     pub(super) fn amount(
         &self,
         read: impl FnOnce(Quantity) -> Result<u64, BadQuantity>,
-        errors: &mut SpecErrors,
+        findings: &mut Findings,
     ) -> Option<u64> {
         match Quantity::of_json(self.value()).and_then(|quantity| quantity.map(read).transpose()) {
             Ok(amount) => amount,
             Err(cause) => {
-                self.report(cause, errors);
+                self.report(cause, findings);
                 None
             }
         }
@@ -113,30 +130,35 @@ impl<'a> ManifestField<'a> {
         &self,
         parse: impl FnOnce(&'a str) -> Result<T, E>,
         cure: &str,
-        errors: &mut SpecErrors,
+        findings: &mut Findings,
     ) -> Option<T> {
         if !self.is_set() {
-            self.report(format!("it is missing: {cure}"), errors);
+            self.report(format!("it is missing: {cure}"), findings);
             return None;
         }
-        match parse(self.text(errors)?) {
+        match parse(self.text(findings)?) {
             Ok(value) => Some(value),
             Err(cause) => {
-                self.report(cause, errors);
+                self.report(cause, findings);
                 None
             }
         }
     }
 
     /// Reports an error in this field.
-    pub(super) fn report(&self, problem: impl ToString, errors: &mut SpecErrors) {
-        errors.0.push(SpecError { field: self.path.clone(), problem: problem.to_string() });
+    pub(super) fn report(&self, problem: impl ToString, findings: &mut Findings) {
+        findings.errors.push(SpecError { field: self.path.clone(), problem: problem.to_string() });
+    }
+
+    /// Reports something that its author may not expect.
+    pub(super) fn warn(&self, problem: impl ToString, findings: &mut Findings) {
+        findings.warnings.push(SpecError { field: self.path.clone(), problem: problem.to_string() });
     }
 
     /// Reports an error if this field is set.
-    pub(super) fn reject(&self, why: &str, errors: &mut SpecErrors) {
+    pub(super) fn reject(&self, why: &str, findings: &mut Findings) {
         if self.is_set() {
-            self.report(why, errors);
+            self.report(why, findings);
         }
     }
 }

@@ -1,166 +1,183 @@
 //! Resource requests of pod templates.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use serde_json::Value;
-
-use super::field::{ManifestField, SpecErrors};
+use super::complete::DefaultRequests;
+use super::field::{Findings, ManifestField};
+use super::selectors::{self, allowed_values};
 use crate::ids::GroupName;
-use crate::kubernetes::{GPU, PRODUCT, Round, SLICE, Takes};
+use crate::kubernetes::{GPU, PRODUCT, PodConstraints, Round, SLICE, Takes, Toleration, is_extended};
 use crate::resources::Resources;
 use crate::sku::{Sku, mig_profile};
 use crate::workload::{GroupNeed, Spread};
+
+/// The suffixes of the product and of the resource if NVIDIA's device plugin shares GPUs.
+const SHARED: (&str, &str) = ("-SHARED", ".shared");
+/// The label with the number of shares of each GPU.
+const REPLICAS: &str = "nvidia.com/gpu.replicas";
 
 /// Reads a group of pods with this template.
 pub(super) fn group(
     template: &ManifestField<'_>,
     name: &str,
     count: u32,
-    errors: &mut SpecErrors,
+    findings: &mut Findings,
 ) -> Option<GroupNeed> {
     let spec = template.get("spec");
     let containers = spec.get("containers");
-    if containers.list(errors).is_empty() {
-        containers.report("it is empty: a pod needs at least one container", errors);
+    if containers.list(findings).is_empty() {
+        containers.report("it is empty: a pod needs at least one container", findings);
         return None;
     }
-    let running: Vec<Takes> = containers.list(errors).iter().map(|container| takes(container, errors)).collect();
-    let starting = starting(spec.get("initContainers").list(errors), errors);
+    let mut all = requests(&spec, findings);
+    // The server writes its own defaults into the manifest, and reads it again.
+    let DefaultRequests { cpu, memory } = DefaultRequests::default();
+    for (amount, default) in [(&mut all.cpu_milli, cpu.0), (&mut all.memory_mib, memory.0)] {
+        if *amount == 0 {
+            (*amount, findings.needs_level_3) = (default, true);
+        }
+    }
+    check(&spec, findings);
+    let constraints = selectors::constraints(&[&spec], findings);
+    need(&spec, name, count, &all, constraints, findings)
+}
+
+/// Reads the requests of a whole pod.
+pub(super) fn requests(spec: &ManifestField<'_>, findings: &mut Findings) -> Takes {
+    let running: Vec<Takes> = spec.get("containers").list(findings).iter().map(|one| takes(one, findings)).collect();
+    let starting = starting(spec.get("initContainers").list(findings), findings);
     let mut all = Takes::together(running, starting);
-    let whole = amounts(&spec.get("resources"), errors);
-    let overhead = named(&spec.get("overhead"), errors);
-    all = Takes {
-        cpu_milli: if whole.cpu_milli > 0 { whole.cpu_milli } else { all.cpu_milli },
-        memory_mib: if whole.memory_mib > 0 { whole.memory_mib } else { all.memory_mib },
-        gpus: all.gpus,
-    };
-    all.add(&overhead);
-    check(&spec, errors);
-    need(&spec, name, count, &all, &[&spec], errors)
+    let whole = spec.get("resources");
+    let (requested, limits) = (named(&whole.get("requests"), findings), named(&whole.get("limits"), findings));
+    // The limit of a whole pod stands for its request only if no container has one either.
+    let first = |amounts: [u64; 3]| amounts.into_iter().find(|amount| *amount > 0).unwrap_or(0);
+    all.cpu_milli = first([requested.cpu_milli, all.cpu_milli, limits.cpu_milli]);
+    all.memory_mib = first([requested.memory_mib, all.memory_mib, limits.memory_mib]);
+    all.plus(&named(&spec.get("overhead"), findings))
 }
 
 /// Reports fields that templates can't have.
-pub(super) fn check(spec: &ManifestField<'_>, errors: &mut SpecErrors) {
-    spec.get("nodeName").reject("the coordinator chooses the nodes: leave it out", errors);
+pub(super) fn check(spec: &ManifestField<'_>, findings: &mut Findings) {
+    spec.get("nodeName").reject("the coordinator chooses the nodes: leave it out", findings);
     spec.get("resourceClaims").reject(
         "resource claims in manifests are not supported: request nvidia.com/gpu in the container's resources",
-        errors,
+        findings,
     );
 }
 
-/// Makes the needs of a group whose pods have these requests. The accepted GPU models are read from
-/// the node selectors and required node affinities of `selectors`.
+/// Makes the needs of a group whose pods have these requests and constraints.
 pub(super) fn need(
     pod: &ManifestField<'_>,
     name: &str,
     count: u32,
     takes: &Takes,
-    selectors: &[&ManifestField<'_>],
-    errors: &mut SpecErrors,
+    mut constraints: PodConstraints,
+    findings: &mut Findings,
 ) -> Option<GroupNeed> {
-    for (what, amount) in [("cpu", takes.cpu_milli), ("memory", takes.memory_mib)] {
-        if amount == 0 {
-            let cure = "set requests in their containers, so that capacity is allocated for them";
-            pod.report(format!("its pods request no {what}: {cure}"), errors);
-        }
-    }
-    let name = match GroupName::new(name) {
-        Ok(name) => name,
-        Err(cause) => {
-            pod.report(cause, errors);
-            return None;
-        }
-    };
-    let products: BTreeSet<&str> = selectors.iter().flat_map(|field| products(field)).collect();
-    let models = products.iter().map(|product| Sku::from_driver(product));
-    let (units, skus): (u64, Vec<Sku>) = match takes.gpus.as_slice() {
-        [] => (0, vec![]),
-        [(resource, units)] if **resource == *GPU => (*units, models.collect()),
-        [(resource, units)] => {
-            let Some(profile) = resource.strip_prefix(SLICE).and_then(mig_profile) else {
-                pod.report(
-                    format!("it requests {resource}: only whole GPUs ({GPU}) and MIG slices ({SLICE}…) are supported"),
-                    errors,
-                );
-                return None;
-            };
-            let slices: Vec<Sku> = models.map(|sku| sku.slice(&profile)).collect();
-            if slices.is_empty() {
-                let cure = format!("select {PRODUCT} in nodeSelector");
-                pod.report(format!("it requests {resource} without a GPU model: {cure}"), errors);
-                return None;
-            }
-            (*units, slices)
-        }
+    let (devices, others): (Vec<_>, Vec<_>) = takes.gpus.iter().partition(|(resource, _)| is_device(resource));
+    let accelerators = match devices[..] {
+        [] => Ok((0, vec![])),
+        [(resource, units)] => accelerators(resource, *units, &constraints),
         [(one, _), (other, _), ..] => {
-            pod.report(format!("it requests {one} and {other}: a pod can use only one kind of device"), errors);
-            return None;
+            Err(format!("it requests {one} and {other}: a pod can use only one kind of device"))
         }
     };
-    let each =
-        Resources { cpu_milli: takes.cpu_milli, memory_mib: takes.memory_mib, gpu_milli: units.saturating_mul(1000) };
-    Some(GroupNeed { name, count, each, skus, spread: Spread::default(), zones: Default::default(), constraints: None })
+    let named = accelerators.and_then(|found| Ok((found, GroupName::new(name).map_err(|cause| cause.to_string())?)));
+    let ((gpu_milli, skus), name) = named.map_err(|problem| pod.report(problem, findings)).ok()?;
+    constraints.resources = others.iter().map(|(resource, units)| (resource.to_string(), *units)).collect();
+    constraints.has_equal_models = skus.len() > 1;
+    for (resource, _) in takes.gpus.iter().filter(|(resource, _)| **resource != *GPU && !resource.starts_with(SLICE)) {
+        constraints.tolerations.push(Toleration::of_resource(resource));
+        findings.needs_level_3 |= resource.starts_with("nvidia.com/");
+    }
+    let each = Resources { cpu_milli: takes.cpu_milli, memory_mib: takes.memory_mib, gpu_milli };
+    let constraints = (constraints != PodConstraints::default()).then(|| Arc::new(constraints));
+    Some(GroupNeed { name, count, each, skus, spread: Spread::default(), zones: Default::default(), constraints })
+}
+
+fn is_device(resource: &str) -> bool {
+    resource.trim_end_matches(SHARED.1) == GPU || resource.starts_with(SLICE) || Sku::of_resource(resource).is_some()
+}
+
+/// Returns the thousandths of a device and the accepted models for a request.
+fn accelerators(resource: &str, units: u64, constraints: &PodConstraints) -> Result<(u64, Vec<Sku>), String> {
+    if let Some(model) = Sku::of_resource(resource) {
+        return Ok((units.saturating_mul(1000), vec![model]));
+    }
+    let products = allowed_values(constraints, PRODUCT);
+    let mut models: BTreeSet<Sku> =
+        products.iter().map(|name| Sku::from_driver(name.trim_end_matches(SHARED.0))).collect();
+    if let Some(profile) = resource.trim_end_matches(SHARED.1).strip_prefix(SLICE) {
+        let profile = mig_profile(profile)
+            .ok_or(format!("it requests {resource}: write a MIG profile, such as {SLICE}1g.10gb"))?;
+        if models.is_empty() {
+            return Err(format!("it requests {resource} without a GPU model: select {PRODUCT} in nodeSelector"));
+        }
+        models = models.iter().map(|sku| sku.slice(&profile)).collect();
+    }
+    let is_shared =
+        resource.ends_with(SHARED.1) || (!products.is_empty() && products.iter().all(|name| name.ends_with(SHARED.0)));
+    let gpu_milli = match (is_shared, units) {
+        (false, _) => units.saturating_mul(1000),
+        // A member gets one share of its node, however little it requests.
+        (true, 1) => {
+            let replicas =
+                allowed_values(constraints, REPLICAS).into_iter().filter_map(|text| text.parse::<u64>().ok());
+            1000 / replicas.max().unwrap_or(1000).clamp(2, 1000)
+        }
+        (true, _) => return Err(format!("it requests {units} shares of GPUs, which give no more than one: request 1")),
+    };
+    Ok((gpu_milli, models.into_iter().collect()))
 }
 
 /// Reads the requests of init containers. The boolean is true for sidecars, which keep running.
 pub(super) fn starting<'a>(
     containers: impl IntoIterator<Item = ManifestField<'a>>,
-    errors: &mut SpecErrors,
+    findings: &mut Findings,
 ) -> Vec<(Takes, bool)> {
-    let stays = |c: &ManifestField<'_>| c.get("restartPolicy").value().and_then(Value::as_str) == Some("Always");
-    containers.into_iter().map(|container| (takes(&container, errors), stays(&container))).collect()
+    let stays = |container: &ManifestField<'_>| container.get("restartPolicy").as_str() == Some("Always");
+    containers.into_iter().map(|container| (takes(&container, findings), stays(&container))).collect()
 }
 
-/// Reads the requests of a container.
-pub(super) fn takes(container: &ManifestField<'_>, errors: &mut SpecErrors) -> Takes {
-    amounts(&container.get("resources"), errors)
-}
-
-/// Reads requests. As in Kubernetes, a resource with a limit but no request is requested up to its
-/// limit.
-fn amounts(resources: &ManifestField<'_>, errors: &mut SpecErrors) -> Takes {
-    let limits = named(&resources.get("limits"), errors);
-    let mut result = named(&resources.get("requests"), errors);
+/// Reads the requests of a container. As in Kubernetes, a resource with a limit but no request is requested
+/// up to its limit.
+pub(super) fn takes(container: &ManifestField<'_>, findings: &mut Findings) -> Takes {
+    let (resources, before) = (container.get("resources"), findings.errors.len());
     let requests = resources.get("requests");
+    let mut result = named(&requests, findings);
+    let reported = findings.errors.len();
+    let limits = named(&resources.get("limits"), findings);
+    // Requests and limits are often the same, and so are their mistakes.
+    if reported > before {
+        findings.errors.truncate(reported);
+    }
     let or = |name: &str, own: u64, limit: u64| if requests.get(name).is_set() { own } else { limit };
     result.cpu_milli = or("cpu", result.cpu_milli, limits.cpu_milli);
     result.memory_mib = or("memory", result.memory_mib, limits.memory_mib);
-    let devices = Takes { gpus: limits.gpus, ..Takes::default() };
-    result.most(&devices)
+    result.most(&Takes { gpus: limits.gpus, ..Takes::default() })
 }
 
-fn named(amounts: &ManifestField<'_>, errors: &mut SpecErrors) -> Takes {
-    let cpu = amounts.get("cpu").amount(|q| q.milli(Round::Up), errors);
-    let memory = amounts.get("memory").amount(|q| q.mib(Round::Up), errors);
-    let mut gpus = vec![];
-    for name in amounts.value().and_then(Value::as_object).into_iter().flat_map(|all| all.keys()) {
-        if !name.starts_with("nvidia.com/") {
-            continue;
-        }
-        let units = amounts.get(name).amount(|q| q.whole(Round::Up), errors).unwrap_or_default();
-        if units > 0 {
-            gpus.push((name.as_str().into(), units));
-        }
-    }
+fn named(amounts: &ManifestField<'_>, findings: &mut Findings) -> Takes {
+    let cpu = amounts.get("cpu").amount(|q| q.milli(Round::Up), findings);
+    let memory = amounts.get("memory").amount(|q| q.mib(Round::Up), findings);
+    let extended = amounts.entries().into_iter().filter(|(name, _)| is_extended(name));
+    let mut gpus: Vec<_> =
+        extended.filter_map(|(name, amount)| Some((name.into(), units(&amount, findings)?))).collect();
     gpus.sort();
     Takes { cpu_milli: cpu.unwrap_or_default(), memory_mib: memory.unwrap_or_default(), gpus }
 }
 
-/// Returns the GPU products that a pod specification allows. They are those of its node selector,
-/// else those of all terms of its required node affinity. The list is empty if any product is
-/// allowed.
-fn products<'a>(spec: &ManifestField<'a>) -> Vec<&'a str> {
-    if let Some(product) = spec.get("nodeSelector").get(PRODUCT).value().and_then(Value::as_str) {
-        return vec![product];
+/// Reads the units of an extended resource. Returns `None` for 0.
+pub(super) fn units(amount: &ManifestField<'_>, findings: &mut Findings) -> Option<u64> {
+    let milli = amount.amount(|q| q.milli(Round::Up), findings)?;
+    if !milli.is_multiple_of(1000) {
+        let problem = format!(
+            "Kubernetes gives out only whole units: write a whole number. For a share of a GPU, request 1 and select a \
+             {PRODUCT} that ends in {}",
+            SHARED.0
+        );
+        amount.report(problem, findings);
     }
-    let required = spec.get("affinity").get("nodeAffinity").get("requiredDuringSchedulingIgnoredDuringExecution");
-    let terms = required.get("nodeSelectorTerms").value().and_then(Value::as_array);
-    let of_term = |term: &'a Value| -> Vec<&'a str> {
-        let expressions = term["matchExpressions"].as_array().into_iter().flatten();
-        let mut named = expressions.filter(|e| e["key"] == PRODUCT && e["operator"] == "In");
-        let values = named.next().and_then(|e| e["values"].as_array()).into_iter().flatten();
-        values.filter_map(Value::as_str).collect()
-    };
-    let each: Vec<Vec<&str>> = terms.into_iter().flatten().map(of_term).collect();
-    if each.iter().any(Vec::is_empty) { vec![] } else { each.into_iter().flatten().collect() }
+    Some(milli / 1000).filter(|units| *units > 0)
 }

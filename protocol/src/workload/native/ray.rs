@@ -1,58 +1,116 @@
 //! Requests of a `RayJob`: a head and groups of workers.
 
-use super::field::{ManifestField, SpecErrors};
-use super::pod;
-use crate::workload::GroupNeed;
+use super::field::{Findings, ManifestField};
+use super::{NativeGang, pod};
+use crate::workload::{Framework, MAX_MEMBERS};
 
-/// The only submission mode that runs a job exactly once, even if other pods end meanwhile.
-const SUBMISSION_MODE: &str = "K8sJobMode";
+/// The submission mode in which a pod of its own submits the job, and prints its log.
+pub(super) const JOB_MODE: &str = "K8sJobMode";
+/// The submission mode in which a user submits the job.
+pub const INTERACTIVE_MODE: &str = "InteractiveMode";
+/// The submission modes that are replaced by [`JOB_MODE`].
+pub(super) const REPLACED_MODES: [&str; 2] = ["HTTPMode", "SidecarMode"];
+/// KubeRay's default of `maxReplicas`.
+const UNLIMITED: u32 = i32::MAX as u32;
 
-pub(super) fn groups(spec: &ManifestField<'_>, errors: &mut SpecErrors) -> Vec<GroupNeed> {
-    spec.get("clusterSelector")
-        .reject("jobs on an existing Ray cluster are not supported: set rayClusterSpec instead", errors);
-    let entrypoint = spec.get("entrypoint");
-    if entrypoint.text(errors).is_none_or(|text| text.trim().is_empty()) {
-        entrypoint.report("it is empty: write the command that the job runs", errors);
+pub(super) fn gang(spec: &ManifestField<'_>, findings: &mut Findings) -> NativeGang {
+    let mut gang = NativeGang::new(Framework::Ray, vec![]);
+    let (selector, cluster) = (spec.get("clusterSelector"), spec.get("rayClusterSpec"));
+    if !selector.entries().is_empty() {
+        selector.report("jobs on an existing Ray cluster are not supported: set rayClusterSpec instead", findings);
+        return gang;
     }
-    let mode = spec.get("submissionMode");
-    if let Some(other) = mode.text(errors).filter(|mode| *mode != SUBMISSION_MODE) {
-        mode.report(format!("{other} is not supported: leave it out ({SUBMISSION_MODE})"), errors);
-    }
-    let cluster = spec.get("rayClusterSpec");
+    check_submission(spec, findings);
     if !cluster.is_set() {
-        cluster.report("it is missing: describe the Ray cluster that the job runs on", errors);
-        return vec![];
+        cluster.report("it is missing: describe the Ray cluster that the job runs on", findings);
+        return gang;
     }
-    let autoscaling = cluster.get("enableInTreeAutoscaling");
-    if autoscaling.is_true() {
-        let why = "autoscaling in manifests is not supported: leave it out, or use spec.ray with min and max";
-        autoscaling.report(why, errors);
-    }
-    let mut groups: Vec<GroupNeed> =
-        pod::group(&cluster.get("headGroupSpec").get("template"), "head", 1, errors).into_iter().collect();
-    for worker in cluster.get("workerGroupSpecs").list(errors) {
-        worker.get("suspend").reject("only KubeRay itself may suspend a group: leave it out", errors);
-        let name = worker.get("groupName");
-        let Some(name_text) = name.text(errors) else {
-            name.report("it is missing: set the group's name", errors);
+    let autoscales = cluster.get("enableInTreeAutoscaling").is_true();
+    findings.needs_level_3 |= autoscales;
+    gang.groups.extend(pod::group(&cluster.get("headGroupSpec").get("template"), "head", 1, findings));
+    let mut names = std::collections::BTreeSet::from(["head".to_owned(), "driver".to_owned()]);
+    for worker in cluster.get("workerGroupSpecs").list(findings) {
+        if worker.get("suspend").is_true() {
+            worker.get("suspend").report("only KubeRay itself may suspend a group: leave it out", findings);
+        }
+        let field = worker.get("groupName");
+        let Some(name) =
+            field.parse_required(|text| Ok::<_, String>(group_name(text)), "set the group's name", findings)
+        else {
             continue;
         };
-        if name_text == "head" || groups.iter().any(|group| group.name.as_str() == name_text) {
-            name.report(format!("the name {name_text} is already used: each group needs its own"), errors);
+        if !names.insert(name.clone()) {
+            field.report(format!("the name {name} is already used: each group needs its own"), findings);
             continue;
         }
-        let members = members(&worker, errors);
-        if members > 0 {
-            groups.extend(pod::group(&worker.get("template"), name_text, members, errors));
+        let (least, most) = members(&worker, autoscales, findings);
+        if let Some(group) = (least > 0).then(|| pod::group(&worker.get("template"), &name, least, findings)).flatten()
+        {
+            if most > least {
+                gang.max_members.insert(group.name.clone(), most);
+            }
+            gang.groups.push(group);
         }
     }
-    groups
+    gang
 }
 
-/// Returns the number of pods that KubeRay creates for a group.
-fn members(worker: &ManifestField<'_>, errors: &mut SpecErrors) -> u32 {
-    let mut count = |name: &str, otherwise: u32| worker.get(name).count(errors).unwrap_or(otherwise);
-    let (least, most) = (count("minReplicas", 0), count("maxReplicas", u32::MAX));
-    let (replicas, hosts) = (count("replicas", 0), count("numOfHosts", 1));
-    replicas.max(least).min(most).saturating_mul(hosts)
+/// Returns a group's name in Tidewater. KubeRay also accepts names such as `gpuWorkers`.
+pub(super) fn group_name(written: &str) -> String {
+    written.to_ascii_lowercase().replace(['_', '.'], "-")
+}
+
+/// Checks that something will submit a job to the Ray cluster.
+fn check_submission(spec: &ManifestField<'_>, findings: &mut Findings) {
+    let (mode, entrypoint) = (spec.get("submissionMode"), spec.get("entrypoint"));
+    match mode.text(findings).unwrap_or(JOB_MODE) {
+        INTERACTIVE_MODE => {
+            let id = spec.get("jobId").as_str().unwrap_or("NAME");
+            let warning = format!(
+                "the Ray cluster holds its resources until you have submitted a job to it and that has ended: run \
+                 `tidewater dashboard NAME`, then `ray job submit --address URL --submission-id {id} -- COMMAND`"
+            );
+            findings.needs_level_3 = true;
+            return mode.warn(warning, findings);
+        }
+        JOB_MODE | "" => {}
+        other if REPLACED_MODES.contains(&other) => {
+            mode.warn(
+                format!("{other} is replaced by {JOB_MODE}, which runs the same entrypoint and keeps its log"),
+                findings,
+            );
+        }
+        other => mode.report(format!("{other} is unknown: leave it out ({JOB_MODE})"), findings),
+    }
+    if entrypoint.text(findings).is_none_or(|text| text.trim().is_empty()) {
+        let submitter = spec.get("submitterPodTemplate").get("spec").get("containers").list(findings);
+        match submitter.first().is_some_and(|container| container.get("command").is_set()) {
+            true => findings.needs_level_3 = true,
+            false => entrypoint.report("it is empty: write the command that the job runs", findings),
+        }
+    }
+}
+
+/// Returns the smallest and the largest number of a group's pods.
+fn members(worker: &ManifestField<'_>, autoscales: bool, findings: &mut Findings) -> (u32, u32) {
+    let mut count = |name: &str, otherwise: u32| worker.get(name).count(findings).unwrap_or(otherwise);
+    let (least, most) = (count("minReplicas", 0), count("maxReplicas", UNLIMITED));
+    let (replicas, hosts) = (count("replicas", 0).max(least).min(most), count("numOfHosts", 1));
+    let fixed = |replicas: u32| (replicas.saturating_mul(hosts), replicas.saturating_mul(hosts));
+    if !autoscales || least >= most {
+        return fixed(replicas);
+    }
+    if hosts != 1 || most == UNLIMITED {
+        let (field, why) = match hosts {
+            1 => ("maxReplicas", "it is missing, and the group would grow until the cluster is full"),
+            _ => ("numOfHosts", "replicas of several hosts don't autoscale"),
+        };
+        worker.get(field).warn(format!("{why}: the group keeps {} replicas", replicas.max(1)), findings);
+        return fixed(replicas.max(1));
+    }
+    if least == 0 {
+        let warning = "one worker starts with the job and stays, because it determines the group's GPU model";
+        worker.get("minReplicas").warn(warning, findings);
+    }
+    (least.max(1), most.min(MAX_MEMBERS))
 }

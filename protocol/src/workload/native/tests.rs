@@ -2,6 +2,8 @@
 
 use serde_json::{Value, json};
 
+mod readings;
+
 use super::*;
 use crate::sku::Sku;
 
@@ -150,27 +152,26 @@ fn what_contradicts_the_decision_or_can_t_be_counted_is_refused_with_its_place()
     let cases = [
         with(job(), &format!("{pod}/nodeName"), json!("n")),
         with(job(), &format!("{pod}/containers"), json!([])),
-        with(job(), &format!("{pod}/containers"), json!([{"name": "a"}])),
+        with(job(), &format!("{pod}/containers/0/resources/limits"), json!({"nvidia.com/gpu": 0.5})),
+        with(job(), &format!("{pod}/containers/0/resources/limits"), json!({"nvidia.com/mig-1g.10gb": "500m"})),
         with(job(), &format!("{pod}/resourceClaims"), json!([{"name": "gpu"}])),
         with(job(), &format!("{pod}/containers/0/resources/requests/cpu").replace("/0/", "/0/"), json!("two")),
         with(job(), "/spec/parallelism", json!(0)),
         with(job(), "/spec/parallelism", json!(-1)),
-        with(job(), "/spec/selector", json!({})),
         with(job(), "/kind", json!("CronJob")),
         with(job(), "/apiVersion", json!("batch/v1beta1")),
         with(job(), "/spec", Value::Null),
         with(ray_job(), "/spec/entrypoint", json!("")),
         with(ray_job(), "/spec/clusterSelector", json!({"ray.io/cluster": "c"})),
-        with(ray_job(), "/spec/submissionMode", json!("InteractiveMode")),
-        with(ray_job(), "/spec/rayClusterSpec/enableInTreeAutoscaling", json!(true)),
+        with(ray_job(), "/spec/submissionMode", json!("OtherMode")),
         with(ray_job(), "/spec/rayClusterSpec/workerGroupSpecs/1/groupName", json!("train")),
-        with(ray_job(), "/spec/rayClusterSpec/workerGroupSpecs/1/groupName", json!("Not_A_Name")),
+        with(ray_job(), "/spec/rayClusterSpec/workerGroupSpecs/1/groupName", json!("not a name")),
         with(ray_job(), "/spec/rayClusterSpec", Value::Null),
         with(spark(), "/spec/mode", json!("client")),
-        with(spark(), "/spec/dynamicAllocation", json!({"enabled": true})),
+        with(spark(), "/spec/dynamicAllocation", json!({"enabled": true, "minExecutors": 3, "maxExecutors": 2})),
         with(spark(), "/spec/driver/memory", json!("plenty")),
         with(spark(), "/spec/executor/instances", json!(0)),
-        with(spark(), "/spec/executor/gpu/name", json!("amd.com/gpu")),
+        with(spark(), "/spec/sparkConf", json!({"spark.driver.resource.gpu.amount": "1"})),
     ];
     let lines: Vec<String> = cases.iter().map(|found| found.join(" | ")).collect();
     insta::assert_snapshot!(lines.join("\n"));
@@ -209,7 +210,7 @@ fn an_object_alone_is_a_workload_of_its_name() {
     assert_eq!(
         found,
         [
-            "metadata.name: it is missing: set a name",
+            "metadata.name: it is missing: set a name or generateName",
             "metadata.annotations[\"tidewater.dev/priority\"]: it is not a whole number between -2^31 and 2^31",
         ]
     );

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use super::super::api_client::ErrorKind;
 use super::super::failure::failed;
-use super::super::manifests::Manifests;
+use super::super::manifests::{Manifests, PodSecurity};
 use super::super::records::launch_context::LaunchContext;
 use super::super::records::{AttemptRecord, Launch};
 use super::context::AttemptContext;
@@ -39,17 +39,28 @@ pub(super) async fn launch(
     let launch_context = LaunchContext { spark_by, gang_devices, guard_key, isolation };
     context.note_claims(&launch_context);
     let namespace = namespace::find(context, order.key.namespace.as_str()).await?;
-    let security = namespace::pod_security(namespace.as_ref());
-    let manifests = layout::lay_out(context, order, &launch_context, security).await?;
+    let mut rules = namespace::rules(context, order, namespace.as_ref()).await?;
+    let mut manifests = layout::lay_out(context, order, &launch_context, rules.clone()).await?;
     create_record(context, &AttemptRecord::of(launch, &launch_context)).await?;
     context.accept_guards(&launch_context);
     // The coordinators now know that the attempt has a record, and do not order it again.
     context.report(AttemptState::Accepted).await;
     if namespace.is_none() {
-        namespace::create(context, &manifests.namespace).await?;
+        namespace::create(context, &manifests.namespace, rules.security).await?;
     }
     if manifests.framework == Framework::Spark {
         spark::check_driver_rights(context, &manifests).await?;
+    }
+    match objects::try_all(context, &manifests).await {
+        // The cluster's default applies to a namespace without a label.
+        Err(AttemptState::Failed { message, .. })
+            if rules.security == PodSecurity::Usual && namespace::requires_restricted(&message) =>
+        {
+            rules.security = PodSecurity::Restricted;
+            manifests = layout::lay_out(context, order, &launch_context, rules).await?;
+            objects::try_all(context, &manifests).await?;
+        }
+        tried => tried?,
     }
     objects::create(context, &manifests, tokens).await?;
     Ok(manifests)

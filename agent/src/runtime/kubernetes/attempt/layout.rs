@@ -9,7 +9,7 @@ use protocol::quic::Address;
 use tokio::time::Instant;
 
 use super::super::failure::{failed, infrastructure};
-use super::super::manifests::{Guard, Manifests, PodSecurity};
+use super::super::manifests::{Guard, Manifests, NamespaceRules};
 use super::super::records::launch_context::LaunchContext;
 use super::context::{AttemptContext, START_TIME};
 use crate::kube::Backoff;
@@ -19,13 +19,13 @@ pub(super) async fn lay_out(
     context: &AttemptContext,
     order: &LaunchOrder,
     launch_context: &LaunchContext,
-    security: PodSecurity,
+    rules: NamespaceRules,
 ) -> Result<Manifests, AttemptState> {
     let address = match (&launch_context.guard_key, &context.shared.settings.guards) {
         (Some(_), Some(guards)) => resolve(context, &guards.address).await?,
         _ => UNRESOLVED,
     };
-    build(context, order, launch_context, address, security)
+    build(context, order, launch_context, address, rules)
 }
 
 /// Lays out objects of a launched attempt again, for their names and the affinity of pods. It needs
@@ -35,7 +35,7 @@ pub(super) fn lay_out_again(
     order: &LaunchOrder,
     launch_context: &LaunchContext,
 ) -> Result<Manifests, AttemptState> {
-    build(context, order, launch_context, UNRESOLVED, PodSecurity::default())
+    build(context, order, launch_context, UNRESOLVED, NamespaceRules::default())
 }
 
 /// Stands for the address of the agent where no guard will use it.
@@ -46,12 +46,12 @@ fn build(
     order: &LaunchOrder,
     launch_context: &LaunchContext,
     agent: SocketAddr,
-    security: PodSecurity,
+    rules: NamespaceRules,
 ) -> Result<Manifests, AttemptState> {
     let settings = &context.shared.settings;
     let guard = launch_context.guard_key.as_ref().zip(settings.guards.as_ref());
     let guard = guard.map(|(key, guards)| Guard { image: guards.image.clone(), address: agent, key: key.clone() });
-    let manifests = Manifests::of(order, settings, launch_context, guard.as_ref(), security);
+    let manifests = Manifests::of(order, settings, launch_context, guard.as_ref(), rules);
     manifests.map_err(|error| failed(FailureClass::User, error.to_string()))
 }
 

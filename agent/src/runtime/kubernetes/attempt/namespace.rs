@@ -1,13 +1,17 @@
 //! The workload's namespace: what it requires of pods, and its creation.
 
-use k8s_openapi::api::core::v1::Namespace;
+use k8s_openapi::api::core::v1::{LimitRange, Namespace};
 use kube::Api;
 use kube::api::PostParams;
-use protocol::control::AttemptState;
+use protocol::control::{AttemptState, LaunchOrder};
+use protocol::workload::{DEFAULT_REQUESTS_ANNOTATION, pod_templates};
+use serde_json::{Value, json};
 
+use super::super::api_client::writes::{UnknownFields, WriteMode};
 use super::super::failure::infrastructure;
+use super::super::kinds::{Kind, Manifest};
 use super::super::labels::{CLUSTER, MANAGED_BY, MANAGER};
-use super::super::manifests::PodSecurity;
+use super::super::manifests::{NamespaceRules, PodSecurity};
 use super::context::{AttemptContext, RetryError};
 
 /// The label of a namespace with the Pod Security Standard that it enforces.
@@ -22,17 +26,64 @@ pub(super) async fn find(context: &AttemptContext, name: &str) -> Result<Option<
     context.read(&format!("reading namespace {name}"), get).await
 }
 
-/// Returns what a namespace requires of pods. One that does not exist yet requires nothing.
-pub(super) fn pod_security(namespace: Option<&Namespace>) -> PodSecurity {
-    let labels = namespace.and_then(|namespace| namespace.metadata.labels.as_ref());
-    match labels.and_then(|labels| labels.get(ENFORCED)).map(String::as_str) {
+/// Returns the rules of a workload's namespace. One that does not exist yet will have the cluster's default.
+pub(super) async fn rules(
+    context: &AttemptContext,
+    order: &LaunchOrder,
+    namespace: Option<&Namespace>,
+) -> Result<NamespaceRules, AttemptState> {
+    let Some(namespace) = namespace else { return Ok(default_security(context).await.into()) };
+    let security = match namespace.metadata.labels.as_ref().and_then(|labels| labels.get(ENFORCED)).map(String::as_str)
+    {
         Some("restricted") => PodSecurity::Restricted,
+        _ => PodSecurity::Usual,
+    };
+    Ok(NamespaceRules { security, defaulted: defaulted_resources(context, order).await? })
+}
+
+/// Returns true if an API server rejected a pod for the profile `restricted`.
+pub(super) fn requires_restricted(message: &str) -> bool {
+    message.contains("violates PodSecurity \"restricted")
+}
+
+/// Returns the profile of namespaces without a label. It is in the API server's configuration, so only a
+/// dry run shows it.
+async fn default_security(context: &AttemptContext) -> PodSecurity {
+    let (api, name) = (context.api(), "tidewater-probe".to_owned());
+    let object = json!({
+        "apiVersion": "v1", "kind": "Pod", "metadata": {"name": name},
+        "spec": {"containers": [{"name": "main", "image": "none"}]},
+    });
+    let probe = Manifest { kind: Kind::Pod, name, object };
+    let is_unlabelled =
+        |found: &Namespace| !found.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(ENFORCED));
+    if !matches!(find(context, "default").await, Ok(Some(found)) if is_unlabelled(&found)) {
+        return PodSecurity::Usual;
+    }
+    match api.create(api.permit().await, "default", &probe, UnknownFields::Ignore, WriteMode::DryRun).await {
+        Err(error) if requires_restricted(&error.to_string()) => PodSecurity::Restricted,
         _ => PodSecurity::Usual,
     }
 }
 
+/// Returns the resources for which the namespace has default requests, if the workload has Tidewater's.
+async fn defaulted_resources(context: &AttemptContext, order: &LaunchOrder) -> Result<Vec<String>, AttemptState> {
+    let object = order.spec.manifest.as_ref().map(|manifest| manifest.object()).unwrap_or_default();
+    let has_defaults = |template: &Value| template["metadata"]["annotations"][DEFAULT_REQUESTS_ANNOTATION].is_string();
+    if !pod_templates(&object).iter().filter_map(|pointer| object.pointer(pointer)).any(has_defaults) {
+        return Ok(vec![]);
+    }
+    let (api, namespace) = (context.api(), order.key.namespace.as_str());
+    let ranges: Api<LimitRange> = Api::namespaced(api.client(), namespace);
+    let (ranges, _) =
+        context.read(&format!("reading the LimitRanges of namespace {namespace}"), || api.pages(&ranges, "")).await?;
+    // The API server derives a default request from any other bound of a container.
+    let limits = ranges.into_iter().filter_map(|range| range.spec).flat_map(|spec| spec.limits);
+    Ok(limits.flat_map(|limit| limit.default_request.unwrap_or_default().into_keys()).collect())
+}
+
 /// Creates a namespace, if the agent's settings allow it.
-pub(super) async fn create(context: &AttemptContext, name: &str) -> Result<(), AttemptState> {
+pub(super) async fn create(context: &AttemptContext, name: &str, security: PodSecurity) -> Result<(), AttemptState> {
     let (api, settings) = (context.api(), &context.shared.settings);
     if !settings.make_namespaces {
         return Err(infrastructure(format!(
@@ -46,7 +97,7 @@ pub(super) async fn create(context: &AttemptContext, name: &str) -> Result<(), A
         (MANAGED_BY, MANAGER.to_owned()),
         (CLUSTER, settings.cluster.to_string()),
         // Jobs may not take over their nodes, even if the policies in `deploy` are missing.
-        (ENFORCED, "baseline".to_owned()),
+        (ENFORCED, if security == PodSecurity::Restricted { "restricted" } else { "baseline" }.to_owned()),
     ];
     namespace.metadata.labels = Some(labels.map(|(label, value)| (label.to_owned(), value)).into());
     let parameters = PostParams::default();

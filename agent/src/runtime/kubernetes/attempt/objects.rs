@@ -19,12 +19,8 @@ use super::context::{AttemptContext, RetryError};
 use super::token_secrets::TokenSecrets;
 use crate::runtime::tokens::AttemptTokens;
 
-/// Creates all objects. The error is the state with which the attempt ends.
-pub(super) async fn create(
-    context: &AttemptContext,
-    manifests: &Manifests,
-    tokens: &mut AttemptTokens,
-) -> Result<(), AttemptState> {
+/// Tries the objects and their pods as dry runs. The error is the state with which the attempt ends.
+pub(super) async fn try_all(context: &AttemptContext, manifests: &Manifests) -> Result<(), AttemptState> {
     for manifest in manifests.objects.iter().skip(1) {
         let (api, namespace) = (context.api(), manifests.namespace.as_str());
         let try_create =
@@ -34,7 +30,16 @@ pub(super) async fn create(
     for pod in &manifests.samples {
         try_pod(context, manifests, pod).await?;
     }
-    // AttemptTokens are issued only now: an attempt that can never succeed needs none.
+    Ok(())
+}
+
+/// Creates all objects, once they were tried. The error is the state with which the attempt ends.
+pub(super) async fn create(
+    context: &AttemptContext,
+    manifests: &Manifests,
+    tokens: &mut AttemptTokens,
+) -> Result<(), AttemptState> {
+    // Tokens are issued only now: an attempt that can never succeed needs none.
     TokenSecrets::of(context, manifests).create(tokens).await?;
     for manifest in &manifests.objects {
         create_one(context, manifests, manifest).await?;

@@ -23,6 +23,21 @@ pub enum PodSecurity {
     Restricted,
 }
 
+/// The rules of a namespace for its pods.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NamespaceRules {
+    /// Its Pod Security Standard.
+    pub security: PodSecurity,
+    /// The resources for which its LimitRanges have default requests.
+    pub defaulted: Vec<String>,
+}
+
+impl From<PodSecurity> for NamespaceRules {
+    fn from(security: PodSecurity) -> Self {
+        Self { security, defaulted: vec![] }
+    }
+}
+
 /// The data that an attempt's guards need.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Guard {
@@ -99,7 +114,7 @@ pub(super) struct Layout<'a> {
     pub devices: &'a GangDevices,
     pub isolation: Option<&'a Isolation>,
     pub guard: Option<&'a Guard>,
-    pub security: PodSecurity,
+    pub rules: &'a NamespaceRules,
 }
 
 impl Layout<'_> {

@@ -30,7 +30,7 @@ use super::settings::KubernetesSettings;
 use layout::{FrameworkObjects, Layout};
 
 pub use error::ManifestError;
-pub use layout::{Guard, Manifests, PodSecurity};
+pub use layout::{Guard, Manifests, NamespaceRules, PodSecurity};
 pub(super) use resized_cluster::{pods_named_for_deletion, resized_cluster};
 pub(super) use spark::DRIVER_CONTAINER;
 pub(super) use tokens::{KEY as TOKEN_KEY, RAY_TOKEN, token_secret};
@@ -42,11 +42,11 @@ impl Manifests {
         settings: &KubernetesSettings,
         launch_context: &LaunchContext,
         guard: Option<&Guard>,
-        security: PodSecurity,
+        rules: impl Into<NamespaceRules>,
     ) -> Result<Self, ManifestError> {
         let LaunchContext { spark_by, gang_devices: devices, isolation, .. } = launch_context;
-        let isolation = isolation.as_ref();
-        let layout = Layout { order, settings, spark_by: *spark_by, devices, isolation, guard, security };
+        let (isolation, rules) = (isolation.as_ref(), rules.into());
+        let layout = Layout { order, settings, spark_by: *spark_by, devices, isolation, guard, rules: &rules };
         let framework = order.spec.framework()?;
         let FrameworkObjects { objects, samples } = match (&order.spec.manifest, framework) {
             (Some(manifest), _) => native::objects(&layout, framework, manifest),

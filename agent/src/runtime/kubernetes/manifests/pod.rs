@@ -102,7 +102,7 @@ impl Layout<'_> {
     /// Returns a container's security context. Images define the rest, unless the namespace
     /// requires more.
     pub(super) fn container_security(&self) -> Value {
-        match self.security {
+        match self.rules.security {
             PodSecurity::Usual => json!({"allowPrivilegeEscalation": false}),
             PodSecurity::Restricted => json!({"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}}),
         }
@@ -111,7 +111,7 @@ impl Layout<'_> {
     /// Returns a pod's security context.
     pub(super) fn pod_security(&self) -> Value {
         let mut context = json!({"seccompProfile": {"type": "RuntimeDefault"}});
-        if self.security == PodSecurity::Restricted {
+        if self.rules.security == PodSecurity::Restricted {
             context["runAsNonRoot"] = json!(true);
         }
         context

@@ -1,8 +1,8 @@
 //! Lays out Ray workloads: a `RayJob` of KubeRay, which creates the Ray cluster and submits the job
 //! to it exactly once.
 //!
-//! It is submitted only once because the submission has the attempt's id, neither the submitter nor
-//! the `RayJob` is retried, and a failed head is not replaced. The entrypoint is a file from a
+//! It is submitted only once because the submission has the attempt's id, which a replaced submitter looks
+//! for first, the `RayJob` is not retried, and a failed head is not replaced. The entrypoint is a file from a
 //! config map, because the shells between a `RayJob` and its driver would each interpret it
 //! differently.
 
@@ -26,6 +26,8 @@ const ENTRYPOINT_FOLDER: &str = "/etc/tidewater";
 const ENTRYPOINT: &str = "entrypoint.sh";
 /// The role of the pod that submits the job and prints its log.
 pub(super) const SUBMITTER: &str = "submitter";
+/// How often that pod is replaced. KubeRay fails the `RayJob` with the last one.
+pub(super) const SUBMITTER_RETRIES: u32 = 100;
 /// The command that KubeRay runs in the containers. If somebody else is to run it, KubeRay puts it
 /// into a variable.
 pub(super) const RAY_COMMAND: [&str; 3] = ["/bin/bash", "-c", "ulimit -n 65536; $KUBERAY_GEN_RAY_START_CMD"];
@@ -88,7 +90,7 @@ pub(super) fn objects(layout: &Layout<'_>) -> Result<FrameworkObjects, ManifestE
             "entrypoint": format!("sh {ENTRYPOINT_FOLDER}/{ENTRYPOINT}"),
             "jobId": order.attempt.to_string(),
             "submissionMode": "K8sJobMode",
-            "submitterConfig": {"backoffLimit": 0},
+            "submitterConfig": {"backoffLimit": SUBMITTER_RETRIES},
             "backoffLimit": 0,
             "shutdownAfterJobFinishes": true,
             "submitterPodTemplate": submitter_template(layout, image),

@@ -26,7 +26,13 @@ pub(super) fn objects(layout: &Layout<'_>, mut object: Value) -> Result<Framewor
         return Err(ManifestError::NoPlacement("workers".into()));
     };
     let group = placement.group.as_str();
-    let name = name(layout.order, group, MAX_JOB_NAME);
+    let keeps_name =
+        layout.order.spec.manifest.as_ref().and_then(|manifest| manifest.gang()).is_some_and(|gang| gang.keeps_name);
+    let name = match layout.order.key.name.as_str() {
+        // The host names of its pods begin with it.
+        own if keeps_name && !own.contains('.') => own.to_owned(),
+        _ => name(layout.order, group, MAX_JOB_NAME),
+    };
     object["metadata"] = layout.native_metadata(&object, &name, layout.labels_of(group));
     let is_counted = object["spec"]["completions"].is_u64() || object["spec"]["parallelism"].is_null();
     let spec = &mut object["spec"];

@@ -1,9 +1,9 @@
 //! Replaces the metadata of an object that a person wrote.
 
-use protocol::workload::without_server;
+use protocol::workload::{QUEUE_LABEL, without_server};
 use serde_json::{Value, json};
 
-use super::super::fields::merge;
+use super::super::fields::{merge, remove};
 use super::super::layout::Layout;
 
 impl Layout<'_> {
@@ -11,6 +11,8 @@ impl Layout<'_> {
     pub(super) fn native_metadata(&self, object: &Value, name: &str, labels: Value) -> Value {
         let mut metadata = Value::Object(without_server(&object["metadata"]));
         merge(&mut metadata["labels"], labels);
+        // Kueue would suspend the object until it has admitted it a second time.
+        remove(&mut metadata["labels"], &[QUEUE_LABEL]);
         metadata["name"] = json!(name);
         metadata["namespace"] = json!(self.namespace());
         metadata

@@ -2,10 +2,11 @@
 
 use protocol::control::GroupPlacement;
 use protocol::kubernetes::{GPU, SLICE};
+use protocol::workload::DEFAULT_REQUESTS_ANNOTATION;
 use serde_json::{Value, json};
 
 use super::super::error::ManifestError;
-use super::super::fields::{list, map, member_variable, merge, push};
+use super::super::fields::{list, map, member_variable, merge, push, remove};
 use super::super::guard::DefaultCommand;
 use super::super::layout::{Layout, PodSecurity};
 use super::super::nodes::{PREFERRED, REQUIRED};
@@ -24,6 +25,8 @@ impl Layout<'_> {
         self.rename_devices(template, placement);
         self.set_environment(template, placement, member_name, env);
         map(&mut template["spec"]).insert("restartPolicy".to_owned(), json!("Never"));
+        remove_restart_rules(template);
+        self.yield_to_limit_range(template);
         self.set_affinity(template, placement);
         let pods = self.pod_metadata(placement.group.as_str());
         merge(&mut template["metadata"]["labels"], pods["labels"].clone());
@@ -60,9 +63,19 @@ impl Layout<'_> {
         }
     }
 
+    /// Removes Tidewater's default requests for resources that get others from the namespace.
+    fn yield_to_limit_range(&self, template: &mut Value) {
+        let defaults = template["metadata"]["annotations"][DEFAULT_REQUESTS_ANNOTATION].as_str().unwrap_or_default();
+        let replaced = self.rules.defaulted.iter().map(String::as_str);
+        let replaced: Vec<&str> = replaced.filter(|resource| defaults.split(',').any(|own| own == *resource)).collect();
+        if let Some(requests) = template.pointer_mut("/spec/containers/0/resources/requests") {
+            remove(requests, &replaced);
+        }
+    }
+
     /// Completes the security contexts with what the namespace requires.
     fn apply_pod_security(&self, template: &mut Value) {
-        if self.security == PodSecurity::Usual {
+        if self.rules.security == PodSecurity::Usual {
             return;
         }
         let fill = |into: &mut Value, more: Value| {
@@ -150,4 +163,15 @@ fn both(first: &Value, second: &Value) -> Value {
         }
     }
     term
+}
+
+/// Removes the rules by which a kubelet would restart a failed container for ever. Sidecars stay sidecars.
+fn remove_restart_rules(template: &mut Value) {
+    for kind in ["initContainers", "containers"] {
+        for container in template["spec"][kind].as_array_mut().into_iter().flatten() {
+            if kind == "containers" || container["restartPolicy"] != "Always" {
+                remove(container, &["restartPolicy", "restartPolicyRules"]);
+            }
+        }
+    }
 }

@@ -1,15 +1,18 @@
 //! Lays out a `RayJob` that was handed in. It is submitted only once, like those of `spec.ray`.
 
+use protocol::workload::INTERACTIVE_MODE;
 use serde_json::{Value, json};
 
 use super::super::super::kinds::{Kind, Manifest};
 use super::super::super::labels::ROLE;
 use super::super::error::ManifestError;
-use super::super::fields::{merge, remove};
+use super::super::fields::{merge, push, remove};
 use super::super::guard::DefaultCommand;
 use super::super::layout::{FrameworkObjects, Layout};
 use super::super::names::name;
-use super::super::ray::{MAX_RAY_JOB_NAME, RAY_COMMAND, SUBMITTER, set_dashboard_timeout, submitter_template};
+use super::super::ray::{
+    MAX_RAY_JOB_NAME, RAY_COMMAND, SUBMITTER, SUBMITTER_RETRIES, set_dashboard_timeout, submitter_template,
+};
 
 /// Fields that would leave the job to another controller, or delete it before its end is recorded.
 const REMOVED_FIELDS: [&str; 4] = ["suspend", "managedBy", "ttlSecondsAfterFinished", "deletionStrategy"];
@@ -25,16 +28,19 @@ pub(super) fn objects(layout: &Layout<'_>, mut object: Value) -> Result<Framewor
     merge(&mut object["metadata"]["annotations"], annotations);
     let spec = &mut object["spec"];
     remove(spec, &REMOVED_FIELDS);
-    merge(
-        spec,
-        json!({
-            "jobId": order.attempt.to_string(),
-            "submissionMode": "K8sJobMode",
-            "submitterConfig": {"backoffLimit": 0},
-            "backoffLimit": 0,
-            "shutdownAfterJobFinishes": true,
-        }),
-    );
+    merge(spec, json!({"backoffLimit": 0, "shutdownAfterJobFinishes": true}));
+    if spec["submissionMode"] != INTERACTIVE_MODE {
+        // Another command might submit the job again under another ID.
+        let has_own_command = !spec["submitterPodTemplate"]["spec"]["containers"][0]["command"].is_null();
+        let submitter = json!({"backoffLimit": if has_own_command { 0 } else { SUBMITTER_RETRIES }});
+        merge(
+            spec,
+            json!({"jobId": order.attempt.to_string(), "submissionMode": "K8sJobMode", "submitterConfig": submitter}),
+        );
+    } else if spec["jobId"].as_str().is_none_or(str::is_empty) {
+        // KubeRay follows the job that its user submits with this ID.
+        spec["jobId"] = json!(order.key.name);
+    }
     let cluster = &mut spec["rayClusterSpec"];
     remove(cluster, &["suspend", "managedBy", "autoscalerOptions"]);
     cluster["enableInTreeAutoscaling"] = json!(false);
@@ -71,6 +77,7 @@ pub(super) fn objects(layout: &Layout<'_>, mut object: Value) -> Result<Framewor
             merge(&mut own["metadata"]["labels"], layout.labels());
             own["metadata"]["labels"][ROLE] = json!(SUBMITTER);
             own["spec"]["restartPolicy"] = json!("Never");
+            push(&mut own["spec"]["tolerations"], layout.tolerations(None));
         }
     }
     remove(&mut object, &["status"]);

@@ -1,7 +1,7 @@
 //! Lays out a `SparkApplication` that was handed in. The operator submits it only once.
 
 use protocol::control::GroupPlacement;
-use protocol::workload::WorkloadSpec;
+use protocol::workload::{WorkloadSpec, spark_container};
 use serde_json::{Value, json};
 
 use super::super::super::kinds::{Kind, Manifest};
@@ -20,7 +20,8 @@ const REMOVED_FIELDS: [&str; 4] = ["suspend", "timeToLiveSeconds", "failureRetri
 pub(in super::super) fn driver_account(spec: &WorkloadSpec) -> Option<String> {
     let object = spec.manifest.as_ref()?.object();
     let driver = &object["spec"]["driver"];
-    let named = [&driver["serviceAccount"], &driver["template"]["spec"]["serviceAccountName"]];
+    let property = &object["spec"]["sparkConf"]["spark.kubernetes.authenticate.driver.serviceAccountName"];
+    let named = [&driver["serviceAccount"], property, &driver["template"]["spec"]["serviceAccountName"]];
     named.into_iter().find_map(Value::as_str).map(str::to_owned)
 }
 
@@ -68,6 +69,12 @@ fn adapt_part(
     if containers.is_empty() {
         containers.push(json!({"name": container}));
     }
+    // Secrets, tokens and the guard's command are for the first container.
+    let own = spark_container(
+        container.trim_start_matches("spark-kubernetes-"),
+        containers.iter().map(|c| c["name"].as_str()),
+    );
+    containers[..=own].rotate_right(1);
     let main = &mut containers[0];
     if main["image"].is_null() {
         main["image"] = json!(image);
@@ -91,6 +98,8 @@ fn adapt_part(
         vec![],
     )?;
     let template = template.clone();
-    remove(part, &["gpu"]);
+    if placement.each.gpu_milli > 0 {
+        remove(part, &["gpu"]);
+    }
     Ok(template)
 }

@@ -1,7 +1,7 @@
 //! Parts of the layout that both ways to submit a Spark application have in common.
 
 use protocol::control::GroupPlacement;
-use protocol::workload::SparkSpec;
+use protocol::workload::{SparkSpec, memory_beside_heap};
 use serde_json::{Value, json};
 
 use super::super::error::ManifestError;
@@ -82,8 +82,8 @@ impl Language {
     }
 }
 
-/// Resources of a driver or executor, as Spark requests them. Heap and overhead together are its
-/// memory.
+/// Resources of a driver or executor, as Spark requests them. Heap, overhead, and an executor's Python and
+/// off-heap memory together are its memory.
 pub(super) struct SparkResources {
     /// The number of tasks that run in parallel.
     pub cores: u64,
@@ -96,8 +96,14 @@ pub(super) struct SparkResources {
 }
 
 impl SparkResources {
-    pub(super) fn of(placement: &GroupPlacement) -> Self {
-        let each = placement.each;
+    pub(super) fn of(placement: &GroupPlacement, spec: &SparkSpec) -> Self {
+        let mut each = placement.each;
+        if placement.group == spec.executors.name {
+            // Spark adds this to the pod's request.
+            each.memory_mib = each
+                .memory_mib
+                .saturating_sub(memory_beside_heap(&spec.conf, Language::of(&spec.main) == Language::Python));
+        }
         let overhead = (each.memory_mib / 10).max(MIN_OVERHEAD_MIB).min(each.memory_mib);
         Self {
             cores: each.cpu_milli.div_ceil(1000).max(1),

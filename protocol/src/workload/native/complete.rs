@@ -1,0 +1,144 @@
+//! Completes a manifest on submission, as an API server would: pods without requests get some, and what
+//! only an earlier run or another controller needed is removed.
+
+use std::fmt;
+use std::str::FromStr;
+
+use serde_json::{Value, json};
+
+use super::field::{Findings, ManifestField};
+use super::parts::{field_path, pod_templates};
+use super::{pod, ray};
+use crate::kubernetes::{Quantity, Round};
+use crate::resources::{Cpu, Memory};
+
+/// The annotation of a pod template that lists the requests which its author did not write, such as
+/// `cpu,memory`. They are in its first container, and give way to a LimitRange.
+pub const DEFAULT_REQUESTS_ANNOTATION: &str = "tidewater.dev/default-requests";
+/// The labels by which Kubernetes ties pods to one Job. An exported Job has them.
+const JOB_LABELS: [&str; 4] =
+    ["controller-uid", "batch.kubernetes.io/controller-uid", "job-name", "batch.kubernetes.io/job-name"];
+
+/// The requests of pods that have none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DefaultRequests {
+    /// Cores.
+    pub cpu: Cpu,
+    /// Memory.
+    pub memory: Memory,
+}
+
+impl Default for DefaultRequests {
+    fn default() -> Self {
+        Self { cpu: Cpu(1000), memory: Memory(1024) }
+    }
+}
+
+impl fmt::Display for DefaultRequests {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "cpu={},memory={}", self.cpu, self.memory)
+    }
+}
+
+impl FromStr for DefaultRequests {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut requests = Self::default();
+        for entry in text.split(',') {
+            match entry.trim().split_once('=') {
+                Some(("cpu", amount)) => requests.cpu = amount.parse::<Cpu>().map_err(|e| e.to_string())?,
+                Some(("memory", amount)) => requests.memory = amount.parse::<Memory>().map_err(|e| e.to_string())?,
+                _ => return Err(format!("{entry:?}: write cpu, memory or both, such as {}", Self::default())),
+            }
+        }
+        if requests.cpu.0 == 0 || requests.memory.0 == 0 {
+            Err("a request must be above 0".into())
+        } else {
+            Ok(requests)
+        }
+    }
+}
+
+/// Completes a manifest that has no errors. `field` is its path, for warnings.
+pub(super) fn complete(object: &mut Value, field: &str, defaults: DefaultRequests, findings: &mut Findings) {
+    remove(object, "", &["status"]);
+    remove(object, "/metadata", &["managedFields"]);
+    match object["kind"].as_str() {
+        Some("Job") => {
+            remove(object, "/spec", &["selector", "manualSelector"]);
+            remove(object, "/metadata/labels", &JOB_LABELS);
+            remove(object, "/spec/template/metadata/labels", &JOB_LABELS);
+        }
+        Some("RayJob") => complete_ray_job(&mut object["spec"]),
+        // Spark has defaults of its own.
+        _ => return,
+    }
+    for pointer in pod_templates(object).iter().filter(|pointer| !pointer.ends_with("submitterPodTemplate")) {
+        let Some(template) = object.pointer_mut(pointer) else { continue };
+        let added = add_requests(template, defaults);
+        if !added.is_empty() {
+            let warning = format!(
+                "the pods get the default requests {}, unless their namespace has a LimitRange: set what they need",
+                added.join(" and ")
+            );
+            ManifestField::root(template, &field_path(field, pointer)).warn(warning, findings);
+        }
+    }
+}
+
+fn complete_ray_job(spec: &mut Value) {
+    remove(spec, "", &["clusterSelector"]);
+    if spec["submissionMode"].as_str().is_some_and(|mode| mode.is_empty() || ray::REPLACED_MODES.contains(&mode)) {
+        spec["submissionMode"] = json!(ray::JOB_MODE);
+    }
+    for worker in
+        spec.pointer_mut("/rayClusterSpec/workerGroupSpecs").and_then(Value::as_array_mut).into_iter().flatten()
+    {
+        remove(worker, "", &["suspend"]);
+        if let Some(Value::String(name)) = worker.get_mut("groupName") {
+            *name = ray::group_name(name);
+        }
+    }
+}
+
+/// Adds the requests that no container of a template has. Returns them for people.
+fn add_requests(template: &mut Value, defaults: DefaultRequests) -> Vec<String> {
+    let requested = pod::requests(&ManifestField::root(&template["spec"], ""), &mut Findings::default());
+    let missing = [
+        ("cpu", requested.cpu_milli, defaults.cpu.to_string()),
+        ("memory", requested.memory_mib, defaults.memory.to_string()),
+    ];
+    let (mut names, mut added) = (vec![], vec![]);
+    for (name, _, default) in missing.into_iter().filter(|(_, amount, _)| *amount == 0) {
+        let Some(container) = template.pointer_mut("/spec/containers/0") else { break };
+        // A request of 0 may have a limit below the default.
+        let milli = |amount: &Value| Quantity::of_json(Some(amount)).ok()??.milli(Round::Up).ok().or(Some(u64::MAX));
+        let limit = container["resources"]["limits"][name].clone();
+        let is_lower = milli(&limit).is_some_and(|limit| limit > 0 && Some(limit) < milli(&json!(default)));
+        let amount = if is_lower { limit } else { json!(default) };
+        added.push(format!("{name}={}", amount.as_str().map_or_else(|| amount.to_string(), str::to_owned)));
+        *entry(container, &["resources", "requests", name]) = amount;
+        names.push(name);
+    }
+    if !names.is_empty() {
+        *entry(template, &["metadata", "annotations", DEFAULT_REQUESTS_ANNOTATION]) = json!(names.join(","));
+    }
+    added
+}
+
+/// Returns a nested field. Whatever is on its path and not an object is replaced by one.
+fn entry<'v>(value: &'v mut Value, path: &[&str]) -> &'v mut Value {
+    path.iter().fold(value, |value, name| {
+        if !value.is_object() {
+            *value = json!({});
+        }
+        &mut value[*name]
+    })
+}
+
+fn remove(value: &mut Value, pointer: &str, names: &[&str]) {
+    if let Some(Value::Object(fields)) = value.pointer_mut(pointer) {
+        fields.retain(|name, _| !names.contains(&name.as_str()));
+    }
+}

@@ -1,0 +1,58 @@
+//! Finds the parts of a manifest that all kinds have: pod templates, and references to ConfigMaps.
+
+use serde_json::Value;
+
+/// Returns the JSON pointers of a manifest's pod templates.
+pub fn pod_templates(object: &Value) -> Vec<String> {
+    const FIXED: [&str; 5] = [
+        "/spec/template",
+        "/spec/driver/template",
+        "/spec/executor/template",
+        "/spec/submitterPodTemplate",
+        "/spec/rayClusterSpec/headGroupSpec/template",
+    ];
+    const WORKERS: &str = "/spec/rayClusterSpec/workerGroupSpecs";
+    let workers = object.pointer(WORKERS).and_then(Value::as_array).map_or(0, Vec::len);
+    let all =
+        FIXED.map(str::to_owned).into_iter().chain((0..workers).map(|index| format!("{WORKERS}/{index}/template")));
+    all.filter(|pointer| object.pointer(pointer).is_some_and(Value::is_object)).collect()
+}
+
+/// Returns the path of a field for messages, from the path of its object and its JSON pointer there.
+pub fn field_path(object: &str, pointer: &str) -> String {
+    pointer.split('/').skip(1).fold(object.to_owned(), |path, step| match step.parse::<usize>() {
+        Ok(index) => format!("{path}[{index}]"),
+        Err(_) if path.is_empty() => step.to_owned(),
+        Err(_) => format!("{path}.{step}"),
+    })
+}
+
+/// Calls `visit` with the name in each reference to a ConfigMap.
+pub fn visit_config_maps(value: &mut Value, visit: &mut impl FnMut(&mut String)) {
+    match value {
+        Value::Array(entries) => entries.iter_mut().for_each(|entry| visit_config_maps(entry, visit)),
+        Value::Object(fields) => {
+            for (field, value) in fields {
+                let names: Vec<&mut Value> = match (field.as_str(), value) {
+                    ("configMap" | "configMapRef" | "configMapKeyRef", source) => {
+                        source.get_mut("name").into_iter().collect()
+                    }
+                    ("configMaps", Value::Array(all)) => all.iter_mut().filter_map(|one| one.get_mut("name")).collect(),
+                    ("sparkConfigMap" | "hadoopConfigMap" | "spark.kubernetes.hadoop.configMapName", name) => {
+                        vec![name]
+                    }
+                    (_, other) => {
+                        visit_config_maps(other, visit);
+                        continue;
+                    }
+                };
+                for name in names {
+                    if let Value::String(name) = name {
+                        visit(name);
+                    }
+                }
+            }
+        }
+        _ => {}
+    }
+}

@@ -10,6 +10,7 @@ use protocol::ids::{ClusterName, CommandNumber, LogIndex, PoolName, Term, UnixMs
 use crate::capacity::Capacity;
 use crate::commands::{Applied, Command, end_attempt};
 use crate::effects::Effect;
+use crate::level::Level;
 use crate::lifecycle::Phase;
 use crate::plan::{Plan, PlanCache, PlanLimits, PlannerMemory, make_plan};
 use crate::quota::division::allocation_unit;
@@ -170,7 +171,7 @@ fn undo_cancellation(state: &mut State, key: &WorkloadKey) {
 /// Ends a live attempt that was only requested to stop.
 fn end_stopped(state: &mut State, key: &WorkloadKey) {
     let now = state.now;
-    state.change(key, |workload| end_attempt(workload, &AttemptState::Stopped, now));
+    state.change(key, |workload| end_attempt(workload, &AttemptState::Stopped, Level::FIRST, now));
 }
 
 /// Ends the live attempts of some workloads in a cluster.
@@ -184,7 +185,7 @@ fn end_attempts(state: &mut State, cluster: &ClusterName, affects: impl Fn(&Work
     let message = "its cluster is lost".to_owned();
     let failed = AttemptState::Failed { class: FailureClass::Infrastructure, message, exit_code: None };
     for key in keys {
-        state.change(&key, |workload| end_attempt(workload, &failed, now));
+        state.change(&key, |workload| end_attempt(workload, &failed, Level::FIRST, now));
     }
 }
 

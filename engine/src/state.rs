@@ -47,7 +47,7 @@ use planner_memory::PlannerMemory;
 use pools::Pools;
 
 pub use archive::{Archive, Archived, ArchivedWorkload, KEPT_ENDED};
-pub use attempt::{Attempt, PROGRESS_MS};
+pub use attempt::{Attempt, MAX_FREE_RETRIES, PROGRESS_MS};
 pub use avoided::{AVOID_MS, Avoided, AvoidedPlaces, MAX_AVOID_MS};
 pub use cordon::{Cordon, Drain, DrainEffect, Removal};
 pub use deleted::DeletedUids;

@@ -184,7 +184,26 @@ pub enum AttemptState {
 /// waits for, so it is no state of its own.
 const UNCONFIRMED_END: &str = "proof that it has ended: ";
 
+/// Begins the message of [`AttemptState::missing_object`]. Must not change, for the same reason. Releases that
+/// don't know it see an ordinary failure of the workload.
+const MISSING_OBJECT: &str = "missing in this cluster: ";
+
 impl AttemptState {
+    /// Returns the failure of an attempt that uses an object which its cluster doesn't have, such as a Secret.
+    /// Another cluster may have it.
+    pub fn missing_object(message: &str) -> Self {
+        AttemptState::Failed {
+            class: FailureClass::User,
+            message: format!("{MISSING_OBJECT}{message}"),
+            exit_code: None,
+        }
+    }
+
+    /// Returns true for [`Self::missing_object`].
+    pub fn is_missing_object(&self) -> bool {
+        matches!(self, AttemptState::Failed { class: FailureClass::User, message, exit_code: None } if message.starts_with(MISSING_OBJECT))
+    }
+
     /// Returns the state of an attempt that has ended as far as its cluster can tell, although parts
     /// of it may still run where nobody can look. `why` says where, and what proves the end.
     pub fn unconfirmed_end(why: &str) -> Self {

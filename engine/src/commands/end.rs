@@ -5,7 +5,8 @@
 //! loop. But this has a limit. A program that always crashes its node, or always runs out of memory
 //! without anybody being able to tell, looks like broken infrastructure each time. So the workload
 //! fails after [`FREE_RETRIES`] free retries in a row without progress. If a cluster had no
-//! capacity after all, that says nothing about the program and does not count.
+//! capacity after all, that says nothing about the program and does not count. A program that always
+//! crashes its node after an hour seems to make progress, so there is also a limit on all free retries.
 //!
 //! A preempted workload returns to its position in the queue at once.
 
@@ -13,9 +14,10 @@ use protocol::control::AttemptState;
 use protocol::errors::FailureClass;
 use protocol::ids::UnixMs;
 
+use crate::level::Level;
 use crate::lifecycle::LifecycleEvent;
 use crate::state::attained_service::attained_by;
-use crate::state::{Attempt, PROGRESS_MS, TimelineEvent, Workload};
+use crate::state::{Attempt, MAX_FREE_RETRIES, PROGRESS_MS, TimelineEvent, Workload};
 
 /// The longest delay after a failure of the workload itself, in ms.
 const MAX_USER_BACKOFF_MS: u64 = 3_600_000;
@@ -32,7 +34,7 @@ pub const FREE_RETRIES: u32 = 8;
 
 /// Ends the live attempt in this final state. The caller has stored the state in `reported`
 /// already.
-pub(crate) fn end_attempt(workload: &mut Workload, state: &AttemptState, now: UnixMs) {
+pub(crate) fn end_attempt(workload: &mut Workload, state: &AttemptState, level: Level, now: UnixMs) {
     let Some(attempt) = workload.attempts.last_mut() else { return };
     attempt.ended_at = Some(now);
     let number = attempt.number;
@@ -53,6 +55,9 @@ pub(crate) fn end_attempt(workload: &mut Workload, state: &AttemptState, now: Un
     if idle && *state != AttemptState::Succeeded {
         return workload.enter(LifecycleEvent::GiveUp, reported, now);
     }
+    if workload.attempts.last().is_some_and(|attempt| attempt.lacked_object) {
+        return requeue(workload, reported, FailureClass::Infrastructure, now, now);
+    }
     let class = match state {
         AttemptState::Succeeded => return workload.enter(LifecycleEvent::Succeeded, reported, now),
         AttemptState::Failed { class, .. } => *class,
@@ -60,7 +65,14 @@ pub(crate) fn end_attempt(workload: &mut Workload, state: &AttemptState, now: Un
         // of the workload.
         _ => FailureClass::Infrastructure,
     };
+    if class == FailureClass::Infrastructure && level >= Level(3) {
+        workload.infrastructure_failures += 1;
+    }
     let wait = match class {
+        FailureClass::Infrastructure if workload.infrastructure_failures > MAX_FREE_RETRIES => {
+            workload.enter(LifecycleEvent::GiveUp, reported, now);
+            return workload.remember(TimelineEvent::GivenUp { failures: workload.infrastructure_failures }, now);
+        }
         FailureClass::User => {
             workload.user_failures = workload.user_failures.saturating_add(1);
             if workload.user_failures > workload.spec.retries.limit {

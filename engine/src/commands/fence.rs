@@ -52,6 +52,7 @@ pub fn fence_passes_after(spec: &WorkloadSpec) -> Option<u64> {
 impl CommandContext<'_> {
     pub(super) fn fence(&mut self, fence: &Fence) -> Result<Outcome, Refusal> {
         let after = check(self.state, fence).map_err(|why| Refusal::NotFenced { key: fence.key.clone(), why })?;
+        let level = self.state.level;
         self.change(&fence.key, |w, now| {
             let Some(last) = w.attempts.last_mut() else { return };
             let cluster = &last.cluster;
@@ -63,7 +64,7 @@ impl CommandContext<'_> {
                 exit_code: None,
             };
             last.reported = Some(gone.clone());
-            end_attempt(w, &gone, now);
+            end_attempt(w, &gone, level, now);
         });
         Ok(Outcome::Done)
     }

@@ -58,12 +58,13 @@ impl CommandContext<'_> {
             exit_code: None,
         };
         let mut phase = Phase::Queued;
+        let level = self.state.level;
         self.change(key, |w, now| {
             w.remember(TimelineEvent::Forgotten { attempt, reason: reason.to_owned() }, now);
             if let Some(last) = w.attempts.last_mut() {
                 last.reported = Some(gone.clone());
             }
-            end_attempt(w, &gone, now);
+            end_attempt(w, &gone, level, now);
             phase = w.phase;
         });
         phase

@@ -197,11 +197,12 @@ impl CommandContext<'_> {
                 message: "the agent has no record of it".into(),
                 exit_code: None,
             };
+            let level = self.state.level;
             self.change(key, |w, now| {
                 if let Some(attempt) = w.attempts.last_mut() {
                     attempt.reported = Some(gone.clone());
                 }
-                end_attempt(w, &gone, now);
+                end_attempt(w, &gone, level, now);
             });
         }
     }

@@ -10,9 +10,12 @@ use protocol::placement::all_members;
 use super::context::CommandContext;
 use super::end::end_attempt;
 use super::{Outcome, Refusal};
+use crate::level::Level;
 use crate::lifecycle::{LifecycleEvent, Phase};
+use crate::placement::obstacles::unmet_requirement;
+use crate::placement::requirements::Requirements;
 use crate::state::outstanding::GRACE_MS;
-use crate::state::{TimelineEvent, Workload, WorkloadKind, WorkloadRecord};
+use crate::state::{Cluster, KEPT_ATTEMPTS, TimelineEvent, Workload, WorkloadKind, WorkloadRecord};
 
 /// The state's record of an attempt that a cluster reports.
 pub(super) enum KnownAttempt {
@@ -90,6 +93,8 @@ impl CommandContext<'_> {
         if report.state == AttemptState::Succeeded {
             self.learn_duration(key);
         }
+        let level = self.state.level;
+        let lacked_object = level >= Level(3) && report.state.is_missing_object() && self.may_try_another_cluster(key);
         let change = |w: &mut Workload, now| {
             let Some(attempt) = w.attempts.last_mut() else { return };
             attempt.revision = report.revision;
@@ -101,7 +106,8 @@ impl CommandContext<'_> {
                 attempt.running_at.get_or_insert(now);
             }
             if report.state.is_final() {
-                return end_attempt(w, &report.state, now);
+                attempt.lacked_object = lacked_object;
+                return end_attempt(w, &report.state, level, now);
             }
             if let Some(resized) = &report.resized {
                 apply_resize_report(w, resized, now);
@@ -120,6 +126,26 @@ impl CommandContext<'_> {
             false => self.change_progress(key, change),
         }
         report.revision
+    }
+
+    /// Returns true if a workload whose cluster lacks an object should go to one that it has not tried. If it
+    /// fits in none of those, the planner sends it back, and that second failure counts.
+    fn may_try_another_cluster(&self, key: &WorkloadKey) -> bool {
+        let Some(workload) = self.state.workload(key) else { return false };
+        let (Some((current, earlier)), Ok(framework), Ok(requirements)) =
+            (workload.attempts.split_last(), workload.spec.framework(), Requirements::of(self.state, &workload.spec))
+        else {
+            return false;
+        };
+        let lacked_it = |cluster: &ClusterName| earlier.iter().any(|a| a.lacked_object && a.cluster == *cluster);
+        let is_untried = |(name, cluster): (&ClusterName, &Cluster)| {
+            *name != current.cluster
+                && !lacked_it(name)
+                && unmet_requirement(&cluster.info, &requirements, framework).is_none()
+        };
+        // Older attempts are forgotten, and with them the clusters that were tried.
+        let tried = earlier.iter().filter(|attempt| attempt.lacked_object).count();
+        tried + 1 < KEPT_ATTEMPTS && !lacked_it(&current.cluster) && self.state.clusters.iter().any(is_untried)
     }
 
     /// Learns from a workload that succeeds how long others of its kind are likely to run.

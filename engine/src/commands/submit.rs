@@ -67,6 +67,7 @@ impl CommandContext<'_> {
             timeline: vec![],
             in_doubt: false,
             skipped: AttemptNumber(0),
+            infrastructure_failures: 0,
         };
         workload.remember(TimelineEvent::Submitted, self.now);
         self.add(workload);

@@ -505,7 +505,7 @@ fn cure(candidate: &Candidate, now: UnixMs) -> Option<String> {
             format!("capacity for {more} more of group {group} becomes free in {cluster}{mend}{again}")
         }
         Obstacle::Avoided(avoided) => {
-            format!("{cluster}, which had no capacity for it after all, is used again, in {}", left(avoided.until, now))
+            format!("{cluster}, which could not run it after all, is used again, in {}", left(avoided.until, now))
         }
         Obstacle::TooDear { least, .. } => {
             format!("its maxCostPerHour is at least {least}, or {cluster} becomes cheaper")

@@ -12,6 +12,8 @@ use super::reasons::Decision;
 
 /// An attempt made progress if all members had been running for this long when it failed, in ms.
 pub const PROGRESS_MS: u64 = 600_000;
+/// The most failures of the infrastructure after which a workload is retried, whatever progress it makes.
+pub const MAX_FREE_RETRIES: u32 = 50;
 
 /// One try of a workload in one cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Record)]
@@ -51,6 +53,10 @@ pub struct Attempt {
     pub running_at: Option<UnixMs>,
     /// When it was seen to be gone.
     pub ended_at: Option<UnixMs>,
+    /// True if its cluster lacked an object that it uses, and the workload tries another.
+    #[serde(skip)]
+    #[n(14, default, level = 3)]
+    pub lacked_object: bool,
 }
 
 impl Attempt {
@@ -79,6 +85,7 @@ impl Attempt {
             bound_at: now,
             running_at: None,
             ended_at: None,
+            lacked_object: false,
         }
     }
 

@@ -39,7 +39,7 @@ pub struct Avoided {
 /// The places that a workload avoids at some time.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AvoidedPlaces {
-    /// Clusters that had no capacity for it after all.
+    /// Clusters that had no capacity for it after all, or lacked an object that it uses.
     pub clusters: BTreeMap<ClusterName, Avoided>,
     /// Nodes of attempts that ended by an infrastructure failure, by cluster.
     pub nodes: BTreeMap<ClusterName, BTreeMap<NodeName, Avoided>>,
@@ -86,7 +86,7 @@ impl Workload {
         for (attempt, ended) in self.attempts.iter().filter_map(|a| Some((a, a.ended_at?))) {
             let class = failure_class(attempt);
             let names = attempt.placement.iter().flat_map(|group| &group.nodes).map(|share| &share.node);
-            if class == Some(FailureClass::Capacity) {
+            if class == Some(FailureClass::Capacity) || attempt.lacked_object {
                 record_failure(avoids.clusters.entry(attempt.cluster.clone()).or_insert(NO_FAILURES), attempt, ended);
                 continue;
             }
@@ -113,7 +113,8 @@ const NO_FAILURES: Avoided = Avoided { until: UnixMs(0), attempt: AttemptNumber(
 
 /// Records one more failure in a place.
 fn record_failure(avoided: &mut Avoided, attempt: &Attempt, ended: UnixMs) {
-    let doublings = avoided.failures.min(63);
+    // An object does not appear by itself.
+    let doublings = if attempt.lacked_object { 63 } else { avoided.failures.min(63) };
     let ms = AVOID_MS.saturating_mul(1 << doublings).min(MAX_AVOID_MS);
     let failures = avoided.failures.saturating_add(1);
     *avoided = Avoided { until: UnixMs(ended.0.saturating_add(ms)), attempt: attempt.number, failures };

@@ -72,6 +72,10 @@ pub struct Workload {
     #[serde(skip)]
     #[n(21, default)]
     pub skipped: AttemptNumber,
+    /// How many of its attempts failed because of the infrastructure.
+    #[serde(skip)]
+    #[n(22, default, level = 3)]
+    pub infrastructure_failures: u32,
 }
 
 impl Workload {

@@ -10,6 +10,8 @@ use super::pods::{GUARD_CONTAINER, containers, name_of, node_of, phase, true_con
 /// The start of the reasons with which a kubelet rejects a pod because the node lacks capacity,
 /// such as `OutOfcpu`.
 const OUT_OF: &str = "OutOf";
+/// The reason of a pod, Job or RayJob that ran for longer than its `activeDeadlineSeconds`.
+pub(super) const DEADLINE_EXCEEDED: &str = "DeadlineExceeded";
 
 /// Returns the final state of an attempt that failed without running its program to an exit code.
 pub(super) fn failed(class: FailureClass, message: impl Into<String>) -> AttemptState {
@@ -26,6 +28,36 @@ pub(super) fn user(message: String, exit_code: i32) -> AttemptState {
     AttemptState::Failed { class: FailureClass::User, message, exit_code: Some(exit_code) }
 }
 
+/// Returns true if a message of Kubernetes is about an object that a pod uses and that does not exist.
+/// Kubernetes has no reason or code for that.
+pub(super) fn names_missing_object(message: &str) -> bool {
+    const KINDS: [&str; 5] = ["secret", "configmap", "persistentvolumeclaim", "serviceaccount", "RuntimeClass"];
+    let is_missing = |kind: &str| {
+        let is_not_found = |name: &str| name.split_once('"').is_some_and(|(_, rest)| rest.starts_with(" not found"));
+        message.split(&format!("{kind} \"")).skip(1).any(is_not_found)
+    };
+    KINDS.into_iter().any(is_missing) || message.contains("no PriorityClass with name")
+}
+
+/// Returns true if a message with status 403 is from an admission plugin, a webhook or a policy. Those judge
+/// the object, while authorization judges its sender.
+pub(super) fn is_denied_admission(message: &str) -> bool {
+    let is_authorization = message.contains("User \"") && message.contains("\" cannot ");
+    let by_policy =
+        ["violates PodSecurity", "denied the request", "denied request"].iter().any(|text| message.contains(text));
+    by_policy || (message.contains("is forbidden: ") && !is_authorization)
+}
+
+/// Returns true if a kubelet ended a pod because of a limit in the pod's own manifest.
+fn exceeded_own_limit(reason: &str, message: &str) -> bool {
+    const STORAGE: [&str; 3] = [
+        "exceeded its local ephemeral storage limit",
+        "ephemeral local storage usage exceeds",
+        "Usage of EmptyDir volume",
+    ];
+    reason == DEADLINE_EXCEEDED || (reason == "Evicted" && STORAGE.iter().any(|text| message.contains(text)))
+}
+
 /// Explains why a pod failed. Returns `None` if it has not.
 pub(super) fn of_pod(pod: &Pod) -> Option<AttemptState> {
     if phase(pod) != "Failed" {
@@ -36,6 +68,9 @@ pub(super) fn of_pod(pod: &Pod) -> Option<AttemptState> {
     let status = pod.status.as_ref();
     let reason = status.and_then(|s| s.reason.as_deref()).unwrap_or_default();
     let said = status.and_then(|s| s.message.as_deref()).unwrap_or_default();
+    if exceeded_own_limit(reason, said) {
+        return Some(failed(FailureClass::User, format!("pod {name}{on} was ended ({reason}): {said}")));
+    }
     if let Some(disrupted) = true_condition(pod, "DisruptionTarget") {
         let reason = disrupted.reason.as_deref().unwrap_or("disrupted");
         let message = disrupted.message.as_deref().unwrap_or_default();

@@ -173,6 +173,14 @@ fn program_pods(pods: Vec<Pod>) -> Vec<MemberPod> {
             MemberPod { name: format!("{}-{index}", label(&pod, GROUP).unwrap_or_default()), pod }
         })
         .collect();
+    if is_ray {
+        // A submitter that replaces another prints the whole log again.
+        members = members
+            .into_iter()
+            .max_by_key(|member| member.pod.metadata.creation_timestamp.as_ref().map(|at| at.0))
+            .into_iter()
+            .collect();
+    }
     members.sort_by_key(|member| member.pod.metadata.name.clone());
     members
 }

@@ -12,6 +12,10 @@ use super::seen::AttemptObjects;
 pub(super) fn retain_own_pods(manifests: &Manifests, objects: &mut AttemptObjects) {
     let mut creators = pod_owners(manifests, objects);
     creators.extend(manifests.owners().map(|owner| (owner.kind, owner.name.clone())));
+    // KubeRay's submitter is a Job with the name of its RayJob.
+    creators.extend(
+        manifests.owners().filter(|owner| owner.kind == Kind::RayJob).map(|owner| (Kind::Job, owner.name.clone())),
+    );
     let driver = driver_name(manifests);
     // A driver creates its executors.
     creators.extend(driver.clone().map(|name| (Kind::Pod, name)));

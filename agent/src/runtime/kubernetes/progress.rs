@@ -7,7 +7,7 @@ use protocol::ids::GroupName;
 use protocol::workload::Framework;
 use serde_json::Value;
 
-use super::failure;
+use super::failure::{self, DEADLINE_EXCEEDED};
 use super::kinds::Kind;
 use super::manifests::{DRIVER_CONTAINER, Manifests};
 use super::pods::{
@@ -150,6 +150,8 @@ fn batch_ended(manifests: &Manifests, objects: &AttemptObjects) -> Option<Attemp
         let text = |field: &str| failed[field].as_str().unwrap_or_default().to_owned();
         let said = format!("job {} failed ({}): {}", job.name, text("reason"), text("message"));
         return Some(match (text("reason").as_str(), failure::root_cause(objects.pods.values())) {
+            // The controller ends the pods for that, so their failures are only its effect.
+            (DEADLINE_EXCEEDED, _) => failure::failed(FailureClass::User, said),
             (_, Some(state)) => state,
             // The Job's only pod failure rule is about disrupted pods.
             ("PodFailurePolicy", None) => failure::infrastructure(said),
@@ -169,6 +171,9 @@ fn ray_ended(manifests: &Manifests, objects: &AttemptObjects) -> Option<AttemptS
     }
     let said = text("/status/message");
     let (reason, failed) = (text("/status/reason"), matches!(deployment.as_str(), "Failed" | "ValidationFailed"));
+    if failed && reason.ends_with(DEADLINE_EXCEEDED) {
+        return Some(failure::failed(FailureClass::User, format!("the Ray job failed ({reason}): {said}")));
+    }
     let head = |pod: &&Pod| group_of(pod) == Some("head");
     // The head's containers fail only if something ends them: the exit code of the program is in
     // the status of the job.
@@ -176,7 +181,7 @@ fn ray_ended(manifests: &Manifests, objects: &AttemptObjects) -> Option<AttemptS
         return Some(state);
     }
     if !failed && !matches!(job.as_str(), "FAILED" | "STOPPED") {
-        return None;
+        return rejected_submission(objects).filter(|_| job.is_empty());
     }
     let message = format!("the Ray job failed ({}): {said}", if reason.is_empty() { job } else { reason.clone() });
     Some(match reason.as_str() {
@@ -187,6 +192,21 @@ fn ray_ended(manifests: &Manifests, objects: &AttemptObjects) -> Option<AttemptS
     })
 }
 
+/// Returns the failure of a job that Ray does not accept, such as one with an invalid runtime environment.
+/// KubeRay would go on replacing its submitter.
+fn rejected_submission(objects: &AttemptObjects) -> Option<AttemptState> {
+    // The first submitters may fail because Ray's dashboard is not reachable yet.
+    const FAILURES: usize = 3;
+    let submitters = objects.pods.values().filter(|pod| group_of(pod).is_none() && !is_terminating(pod));
+    let mut failures = submitters.filter_map(|pod| match failure::of_pod(pod)? {
+        AttemptState::Failed { class: FailureClass::User, message, .. } => Some(message),
+        _ => None,
+    });
+    let last = failures.nth(FAILURES - 1)?;
+    let message = format!("Ray did not accept the job: check its runtime environment, and see its log ({last})");
+    Some(failure::failed(FailureClass::User, message))
+}
+
 fn spark_ended(manifests: &Manifests, objects: &AttemptObjects) -> Option<AttemptState> {
     let state = owner_text(manifests, objects, Kind::SparkApplication, "/status/applicationState/state");
     let said = owner_text(manifests, objects, Kind::SparkApplication, "/status/applicationState/errorMessage");
@@ -194,17 +214,32 @@ fn spark_ended(manifests: &Manifests, objects: &AttemptObjects) -> Option<Attemp
         "COMPLETED" => Some(AttemptState::Succeeded),
         "FAILED" | "SUBMISSION_FAILED" | "FAILING" => {
             // Spark replaces failed executors; the application fails with its driver.
-            let driver = objects.pods.values().filter(|pod| group_of(pod) == Some("driver"));
-            Some(failure::root_cause(driver).unwrap_or_else(|| match state.as_str() {
-                "SUBMISSION_FAILED" => {
-                    failure::infrastructure(format!("the Spark operator could not submit it: {said}"))
+            let driver = objects.pods.values().find(|pod| group_of(pod) == Some("driver"));
+            let not_submitted = format!("the Spark operator could not submit it: {said}");
+            Some(match (state.as_str(), driver) {
+                ("SUBMISSION_FAILED", _) if failure::names_missing_object(&said) => {
+                    AttemptState::missing_object(&not_submitted)
                 }
-                _ => AttemptState::Failed {
-                    class: FailureClass::User,
-                    message: format!("the Spark application failed: {said}"),
-                    exit_code: None,
-                },
-            }))
+                ("SUBMISSION_FAILED", _) if said.contains("exceeded quota") => {
+                    failure::failed(FailureClass::Capacity, not_submitted)
+                }
+                ("SUBMISSION_FAILED", _) if failure::is_denied_admission(&said) => {
+                    failure::failed(FailureClass::User, not_submitted)
+                }
+                ("SUBMISSION_FAILED", _) => failure::infrastructure(not_submitted),
+                // The operator keeps the pod of a driver that has failed.
+                (_, Some(pod)) if is_terminating(pod) => {
+                    failure::infrastructure(format!("pod {} was deleted: {said}", name_of(pod)))
+                }
+                (_, None) if said.to_ascii_lowercase().contains("pod not found") => {
+                    failure::infrastructure(format!("the Spark driver was lost: {said}"))
+                }
+                // The pod's status tells whose failure it is, and the operator saw it before this agent.
+                (_, Some(pod)) if state == "FAILING" && phase(pod) != "Failed" => return None,
+                _ => driver.and_then(failure::of_pod).unwrap_or_else(|| {
+                    failure::failed(FailureClass::User, format!("the Spark application failed: {said}"))
+                }),
+            })
         }
         _ => None,
     }

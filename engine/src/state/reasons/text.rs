@@ -13,9 +13,9 @@ use protocol::workload::{Spread, native_kind};
 use super::{
     Basis, Borrower, Candidate, Copies, Grouped, Obstacle, QuotaBound, ScoreTerm, Shortfall, WaitCause, Waiting,
 };
-use crate::state::PROGRESS_MS;
 use crate::state::pools::DEFAULT;
 use crate::state::{Avoided, PreemptionReason, TimelineEvent, UnmetDependency};
+use crate::state::{MAX_FREE_RETRIES, PROGRESS_MS};
 
 fn list<T: fmt::Display>(items: &[T], between: &str) -> String {
     items.iter().map(ToString::to_string).collect::<Vec<_>>().join(between)
@@ -138,7 +138,9 @@ impl fmt::Display for Obstacle {
             Obstacle::ElsewhereThan { workload, cluster } => {
                 write!(f, "it must run in the same cluster as {workload}, which is in {cluster}")
             }
-            Obstacle::Avoided(avoided) => write!(f, "is avoided, because it had no capacity after all: {avoided}"),
+            Obstacle::Avoided(avoided) => {
+                write!(f, "is avoided, because it could not run the workload after all: {avoided}")
+            }
             Obstacle::NoCopy { data, size, copies } => write!(f, "has no copy of {data} ({size}); it is in {copies}"),
             Obstacle::Cordoned { since, reason, drained } => {
                 let how = if *drained { "drained" } else { "cordoned" };
@@ -360,6 +362,11 @@ impl fmt::Display for TimelineEvent {
             TimelineEvent::ClusterReplaced { cluster } => write!(
                 f,
                 "the agent of {cluster} restarted without its records, so it is unknown whether the attempt still runs there"
+            ),
+            TimelineEvent::GivenUp { failures } if *failures > MAX_FREE_RETRIES => write!(
+                f,
+                "given up: infrastructure failures ended {failures} of its attempts; check whether the workload itself \
+                 brings its nodes down, or submit it again"
             ),
             TimelineEvent::GivenUp { failures } => write!(
                 f,

@@ -14,6 +14,7 @@ use protocol::errors::FailureClass;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
+use super::failure::{is_denied_admission, names_missing_object};
 use super::kinds::Kind;
 use crate::kube::{with_causes, with_retry_after};
 use request_limit::{RequestLimit, RequestPermit};
@@ -42,6 +43,8 @@ pub(super) enum ErrorKind {
     TransientAtStart(FailureClass),
     /// An object with this name exists.
     AlreadyExists,
+    /// The object uses another that this cluster doesn't have.
+    MissingObject,
     /// No retry will succeed.
     Permanent(FailureClass),
 }
@@ -54,16 +57,24 @@ impl RequestError {
             RequestError::Rejected(status) => status,
         };
         let says = |text: &str| status.message.contains(text);
+        let has_cause = |reason: &str| {
+            status.details.iter().flat_map(|details| &details.causes).any(|cause| cause.reason == reason)
+        };
         match status.code {
             408 | 410 | 429 | 500.. | 0 => ErrorKind::Transient,
             409 if status.reason == "AlreadyExists" => ErrorKind::AlreadyExists,
             409 => ErrorKind::Transient,
             401 => ErrorKind::TransientAtStart(FailureClass::Infrastructure),
             403 if says("exceeded quota") => ErrorKind::Permanent(FailureClass::Capacity),
-            // An admission plugin, a webhook or a policy.
-            403 if says("violates PodSecurity") || says("denied the request") || says("denied request") => {
-                ErrorKind::Permanent(FailureClass::User)
+            // The namespace or its quota is not ready, or the namespace is being deleted.
+            403 if says("serviceaccount \"default\" not found")
+                || says("status unknown for quota")
+                || has_cause("NamespaceTerminating") =>
+            {
+                ErrorKind::TransientAtStart(FailureClass::Infrastructure)
             }
+            403 if names_missing_object(&status.message) => ErrorKind::MissingObject,
+            403 if is_denied_admission(&status.message) => ErrorKind::Permanent(FailureClass::User),
             403 => ErrorKind::TransientAtStart(FailureClass::Infrastructure),
             404 => ErrorKind::TransientAtStart(FailureClass::Infrastructure),
             _ => ErrorKind::Permanent(FailureClass::User),

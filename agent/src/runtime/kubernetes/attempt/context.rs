@@ -107,6 +107,9 @@ impl AttemptContext {
                 ErrorKind::Permanent(class) => {
                     return Err(RetryError::Failed(failed(class, format!("{what}: {error}"))));
                 }
+                ErrorKind::MissingObject => {
+                    return Err(RetryError::Failed(AttemptState::missing_object(&format!("{what}: {error}"))));
+                }
                 ErrorKind::TransientAtStart(class) => {
                     if failing_since.get_or_insert_with(Instant::now).elapsed() > START_TIME {
                         return Err(RetryError::Failed(failed(class, format!("{what}: {error}"))));

@@ -7,7 +7,7 @@ use protocol::errors::FailureClass;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::super::failure::failed;
+use super::super::failure::{failed, names_missing_object};
 use super::super::kinds::Manifest;
 use super::super::manifests::Manifests;
 use super::super::ownership::retain_own_pods;
@@ -26,6 +26,8 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 const FIND_INTERVAL: Duration = Duration::from_secs(5);
 /// The time between two checks whether all guards have their leases.
 const GUARD_INTERVAL: Duration = Duration::from_secs(1);
+/// How long an attempt waits for an object that its pods use, such as a Secret. Somebody may be creating it.
+const MISSING_OBJECT_PATIENCE: Duration = Duration::from_secs(60);
 /// Changes within this time are handled together.
 const SETTLE_TIME: Duration = Duration::from_millis(20);
 
@@ -142,12 +144,16 @@ impl Follower<'_> {
             Some((before, since)) if before == class => (class, since),
             _ => (class, Instant::now()),
         });
-        let patience = self.context.shared.settings.start_patience;
+        let (mut patience, is_missing) =
+            (self.context.shared.settings.start_patience, names_missing_object(&waiting_for));
+        if is_missing {
+            patience = patience.min(MISSING_OBJECT_PATIENCE);
+        }
         let mut pause = Duration::MAX;
         if let Some((class, since)) = self.stuck {
             if since.elapsed() >= patience {
                 let message = format!("was stuck for {} s: {waiting_for}", patience.as_secs());
-                return Err(failed(class, message));
+                return Err(if is_missing { AttemptState::missing_object(&message) } else { failed(class, message) });
             }
             pause = patience.saturating_sub(since.elapsed());
         }

@@ -41,7 +41,12 @@ pub(super) async fn check_driver_rights(context: &AttemptContext, manifests: &Ma
         );
         // A new role binding takes a moment to reach every API server.
         if began.elapsed() > START_TIME {
-            return Err(infrastructure(message));
+            // An account of the workload's own may exist in other clusters only.
+            return Err(if account == default_account {
+                infrastructure(message)
+            } else {
+                AttemptState::missing_object(&message)
+            });
         }
         context.report_waiting(message).await;
         backoff.wait().await;

@@ -91,3 +91,40 @@ metadata:
 spec:
   policyName: tidewater-agent-secrets
   validationActions: [Deny]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: tidewater-agent-gates
+  labels:
+    app.kubernetes.io/name: tidewater
+    app.kubernetes.io/component: agent
+spec:
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [""]
+        apiVersions: [v1]
+        operations: [UPDATE]
+        resources: [pods]
+  matchConditions:
+    - name: is-the-agent
+      expression: request.userInfo.username == 'system:serviceaccount:tidewater:agent'
+  validations:
+    # Only a pod of a job that has not been scheduled has this gate, and the agent could create any such pod.
+    - expression: >-
+        oldObject.metadata.?labels[?'tidewater.dev/attempt'].hasValue() &&
+        oldObject.spec.?schedulingGates.orValue([]).exists(gate, gate.name == 'tidewater.dev/capacity') &&
+        object.metadata.?labels == oldObject.metadata.?labels
+      message: the agent may only change pods that wait at its scheduling gate
+      reason: Forbidden
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: tidewater-agent-gates
+  labels:
+    app.kubernetes.io/name: tidewater
+    app.kubernetes.io/component: agent
+spec:
+  policyName: tidewater-agent-gates
+  validationActions: [Deny]

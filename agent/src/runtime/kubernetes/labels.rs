@@ -17,6 +17,8 @@ pub const GROUP: &str = "tidewater.dev/group";
 pub const ROLE: &str = "tidewater.dev/role";
 /// The cluster's name in Tidewater.
 pub const CLUSTER: &str = "tidewater.dev/cluster";
+/// The scheduling gate of executors that Spark requests by itself. It is removed once they have capacity.
+pub const CAPACITY_GATE: &str = "tidewater.dev/capacity";
 /// Kubernetes' common label for the tool that manages an object.
 pub const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 /// The value of [`MANAGED_BY`] for Tidewater's objects.

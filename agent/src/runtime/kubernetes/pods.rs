@@ -63,6 +63,11 @@ fn has_started(container: &ContainerStatus) -> bool {
     container.state.as_ref().is_some_and(|state| state.running.is_some() || state.terminated.is_some())
 }
 
+/// Returns whether the pod has a scheduling gate, or had one when the scheduler last looked at it.
+pub(super) fn was_gated(pod: &Pod) -> bool {
+    conditions(pod).any(|c| c.type_ == "PodScheduled" && c.reason.as_deref() == Some("SchedulingGated"))
+}
+
 /// The reason why a pod is not up.
 pub(super) struct PodWait {
     /// The wait's object, for people.
@@ -78,7 +83,7 @@ pub(super) fn wait_of(pod: &Pod) -> PodWait {
     if let Some(condition) = unschedulable {
         let message = condition.message.as_deref().or(condition.reason.as_deref()).unwrap_or_default();
         let waiting_for = format!("a node for pod {name}: {message}");
-        return PodWait { waiting_for, stuck: Some(FailureClass::Capacity) };
+        return PodWait { waiting_for, stuck: (!was_gated(pod)).then_some(FailureClass::Capacity) };
     }
     let waiting = containers(pod).find_map(|c| Some((c, c.state.as_ref()?.waiting.as_ref()?)));
     if let Some((container, waiting)) = waiting {

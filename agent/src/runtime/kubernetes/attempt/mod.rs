@@ -5,6 +5,7 @@ mod confirm;
 mod context;
 mod devices;
 mod end;
+mod executors;
 mod follow;
 mod isolation;
 mod launch;
@@ -20,10 +21,12 @@ mod spark;
 mod token_secrets;
 
 use protocol::control::{AttemptState, LaunchOrder};
+use protocol::workload::Framework;
 use tokio::sync::watch;
 
 use super::departed::DepartedPod;
 use super::records::launch_context::LaunchContext;
+use super::records::size::AttemptSize;
 use super::records::{AttemptRecord, Launch, Outcome};
 use crate::runtime::tokens::{self, AttemptTokens};
 use context::shorten;
@@ -57,8 +60,8 @@ struct Ending {
 enum Start<'a> {
     /// They are created.
     Launch(&'a Launch),
-    /// An earlier runtime created them for this order.
-    TakeOver(&'a LaunchOrder, LaunchContext),
+    /// An earlier runtime created them for this order, and left them at this size.
+    TakeOver(&'a LaunchOrder, LaunchContext, Option<AttemptSize>),
 }
 
 /// Carries out the whole lifecycle of an attempt.
@@ -80,7 +83,7 @@ pub(super) async fn run(context: AttemptContext, origin: Origin) {
             confirm::add_vanished(&context, missing_pods).await;
             match (record.outcome, record.order) {
                 (Some(outcome), _) => Ending { outcome, grace_ms: END_GRACE_MS },
-                (None, Some(order)) => live(&context, Start::TakeOver(&order, launch_context)).await,
+                (None, Some(order)) => live(&context, Start::TakeOver(&order, launch_context, record.size)).await,
                 (None, None) => stopped_before_launch(&context),
             }
         }
@@ -131,25 +134,31 @@ async fn live(context: &AttemptContext, start: Start<'_>) -> Ending {
 /// Launches an attempt, or takes over its objects, and follows it until it ends. Returns the final
 /// state.
 async fn launch_and_follow(context: &AttemptContext, start: Start<'_>) -> AttemptState {
-    let order = match &start {
-        Start::Launch(launch) => &launch.order,
-        Start::TakeOver(order, _) => order,
+    let (order, size) = match &start {
+        Start::Launch(launch) => (&launch.order, None),
+        Start::TakeOver(order, _, size) => (*order, size.clone()),
     };
     let mut tokens = AttemptTokens::of(order, context.shared.tokens.get().cloned(), tokens::random);
     let launched = match &start {
         Start::Launch(launch) => launch::launch(context, launch, &mut tokens).await,
-        Start::TakeOver(order, launch_context) => launch::take_over(context, order, launch_context).await,
+        Start::TakeOver(order, launch_context, _) => launch::take_over(context, order, launch_context).await,
     };
     let manifests = match launched {
         Ok(manifests) => manifests.once_created(),
         Err(state) => return state,
     };
     let secrets = TokenSecrets::of(context, &manifests);
+    let keep_size = async {
+        match manifests.framework == Framework::Spark && order.spec.elastic().next().is_some() {
+            true => Box::pin(executors::keep_size(context, order, size)).await,
+            false => resize::keep_size(context).await,
+        }
+    };
     tokio::select! {
         biased;
         state = follow::follow(context, &manifests) => state,
         never = tokens.refresh(&secrets) => match never {},
-        never = resize::keep_size(context) => match never {},
+        never = keep_size => match never {},
         never = confirm::follow_departed(context) => match never {},
     }
 }

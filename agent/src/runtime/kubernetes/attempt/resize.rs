@@ -307,7 +307,7 @@ fn is_complete(targets: &BTreeMap<GroupName, WorkerTarget>) -> bool {
 }
 
 /// Reports members that are gone, or the command whose size is recorded.
-async fn report(context: &AttemptContext, gone: Vec<(GroupName, u32)>, sized: Option<CommandNumber>) {
+pub(super) async fn report(context: &AttemptContext, gone: Vec<(GroupName, u32)>, sized: Option<CommandNumber>) {
     if gone.is_empty() && sized.is_none() {
         return;
     }

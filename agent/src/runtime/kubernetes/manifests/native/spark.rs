@@ -5,9 +5,10 @@ use protocol::workload::{WorkloadSpec, spark_container};
 use serde_json::{Value, json};
 
 use super::super::super::kinds::{Kind, Manifest};
+use super::super::super::labels::CAPACITY_GATE;
 use super::super::super::records::launch_context::SparkSubmitter;
 use super::super::error::ManifestError;
-use super::super::fields::{list, merge, remove};
+use super::super::fields::{list, merge, push, remove};
 use super::super::guard::DefaultCommand;
 use super::super::layout::{FrameworkObjects, Layout};
 use super::super::names::name;
@@ -50,9 +51,31 @@ pub(super) fn objects(layout: &Layout<'_>, mut object: Value) -> Result<Framewor
     let mut samples = vec![layout.sample(&pod, &template)];
     let template = adapt_part(layout, &mut spec["executor"], executors, (EXECUTOR_CONTAINER, &image))?;
     samples.push(layout.sample(&format!("{application}-exec-1"), &template));
+    limit_dynamic_allocation(layout, spec, executors);
     remove(&mut object, &["status"]);
     let objects = vec![Manifest { kind: Kind::SparkApplication, name: application, object }];
     Ok(FrameworkObjects { objects, samples })
+}
+
+/// Keeps the executors of an application with dynamic allocation within their placement.
+fn limit_dynamic_allocation(layout: &Layout<'_>, spec: &mut Value, executors: &GroupPlacement) {
+    const PREFIX: &str = "spark.dynamicAllocation";
+    let is_in_fields = spec["dynamicAllocation"]["enabled"] == true;
+    let property = spec["sparkConf"][format!("{PREFIX}.enabled")].as_str();
+    if !is_in_fields && !property.is_some_and(|enabled| enabled.trim().eq_ignore_ascii_case("true")) {
+        return;
+    }
+    let least = executors.members();
+    let most = layout.order.spec.elastic().next().map_or(least, |(_, _, most)| most);
+    for (name, count) in [("minExecutors", least), ("maxExecutors", most)] {
+        match is_in_fields {
+            true => spec["dynamicAllocation"][name] = json!(count),
+            false => spec["sparkConf"][format!("{PREFIX}.{name}")] = json!(count.to_string()),
+        }
+    }
+    if most > least {
+        push(&mut spec["executor"]["template"]["spec"]["schedulingGates"], [json!({"name": CAPACITY_GATE})]);
+    }
 }
 
 /// Adapts the driver's or the executors' part of the application, and returns its pod template. All

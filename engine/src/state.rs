@@ -9,6 +9,7 @@ pub(crate) mod attained_service;
 mod attempt;
 mod avoided;
 mod codec;
+mod contents;
 mod cordon;
 pub(crate) mod credit;
 mod deleted;
@@ -49,6 +50,7 @@ use pools::Pools;
 pub use archive::{Archive, Archived, ArchivedWorkload, KEPT_ENDED};
 pub use attempt::{Attempt, MAX_FREE_RETRIES, PROGRESS_MS};
 pub use avoided::{AVOID_MS, Avoided, AvoidedPlaces, MAX_AVOID_MS};
+pub use contents::Contents;
 pub use cordon::{Cordon, Drain, DrainEffect, Removal};
 pub use deleted::DeletedUids;
 pub use dependencies::UnmetDependency;
@@ -120,6 +122,9 @@ pub struct State {
     /// Revoked certificates.
     #[n(22, default, level = 2)]
     pub revocations: Arc<Revocations>,
+    /// The contents of the objects that come with workloads.
+    #[n(23, default, level = 3)]
+    pub contents: Contents,
     /// Indices of `workloads`, derived from it.
     #[n(skip)]
     pub(crate) indices: Indices,

@@ -3,6 +3,7 @@
 
 mod check;
 mod clusters;
+mod companions;
 mod native;
 mod placement;
 mod ray_version;
@@ -23,6 +24,7 @@ use crate::resources::{Cpu, Gpus, Memory, Resources, Span};
 use crate::sku::{self, Sku};
 
 pub use clusters::ClusterSpec;
+pub use companions::{Companion, CompanionKind, MAX_COMPANION_BYTES, MAX_COMPANIONS, companions_too_large};
 pub use native::{
     DEFAULT_REQUESTS_ANNOTATION, DefaultRequests, INTERACTIVE_MODE, MAX_NATIVE, NativeGang, NativeManifest, POOL_LABEL,
     PRIORITY_ANNOTATION, QUEUE_LABEL, field_path, is_native, memory_beside_heap, native_kind, pod_templates,
@@ -127,6 +129,10 @@ pub struct WorkloadSpec {
     /// Identity tokens that all its members get as files.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tokens: Vec<TokenUse>,
+    /// ConfigMaps and Services that `manifest` uses.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[n(21, default, level = 3)]
+    pub objects: Vec<Companion>,
 }
 
 /// The reaction to a loss of contact with a workload's cluster.

@@ -44,7 +44,10 @@ impl CommandContext<'_> {
             let what = TimelineEvent::Bound { attempt: binding.attempt, cluster: binding.cluster.clone() };
             w.enter(LifecycleEvent::Bind, what, now);
         });
-        let order = self.state.workload(&binding.key).and_then(|w| Some(launch_order(w, w.live_attempt()?)));
+        let order = self
+            .state
+            .workload(&binding.key)
+            .and_then(|w| Some(launch_order(w, w.live_attempt()?, &self.state.contents)));
         self.send(&binding.cluster, launch, order.expect("the attempt was made above"));
         Ok(Outcome::Bound { attempt: attempt_id, launch })
     }

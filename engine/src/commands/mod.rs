@@ -84,6 +84,7 @@ pub use submit_list::Submission;
 
 use cancel::AfterEnd;
 use context::CommandContext;
+use submit::SentContents;
 
 /// A command of the log.
 #[derive(Debug, Clone, PartialEq, Eq, record::Record)]
@@ -463,10 +464,13 @@ impl State {
     pub(crate) fn apply_command(&mut self, index: LogIndex, command: &Command, at: UnixMs) -> Applied {
         self.applied = index;
         self.now = self.now.max(at);
+        self.sweep_contents();
         let mut context = CommandContext::new(self, index);
         let outcome = match command {
             Command::BeginTerm { term } => context.begin_term(*term),
-            Command::Submit { key, uid, spec } => context.submit(key, *uid, Arc::new(WorkloadSpec::clone(spec))),
+            Command::Submit { key, uid, spec } => {
+                context.submit(key, *uid, Arc::new(WorkloadSpec::clone(spec)), &SentContents::new())
+            }
             Command::SubmitList { items, atomic } => context.submit_list(items, *atomic),
             Command::Bind(binding) => context.bind(binding),
             Command::Join { info, incarnation, last_command, attempts } => {

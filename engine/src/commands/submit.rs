@@ -1,10 +1,11 @@
 //! Adds a workload to the queue. Its specification is checked again: later commands rely on it,
 //! whoever proposed it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use protocol::ids::{AttemptNumber, PoolName, Uid, WorkloadKey, WorkloadName};
-use protocol::workload::{SpecError, WorkloadSpec};
+use protocol::ids::{AttemptNumber, Namespace, PoolName, Uid, WorkloadKey, WorkloadName};
+use protocol::workload::{Companion, SpecError, WorkloadSpec, companions_too_large};
 
 use super::context::CommandContext;
 use super::{Outcome, Refusal};
@@ -12,8 +13,17 @@ use crate::lifecycle::Phase;
 use crate::state::pools::PoolError;
 use crate::state::{TimelineEvent, Workload};
 
+/// The contents of objects that any workload of a list has, by namespace and digest.
+pub(super) type SentContents<'c> = BTreeMap<(&'c Namespace, &'c str), &'c Arc<String>>;
+
 impl CommandContext<'_> {
-    pub(super) fn submit(&mut self, key: &WorkloadKey, uid: Uid, spec: Arc<WorkloadSpec>) -> Result<Outcome, Refusal> {
+    pub(super) fn submit(
+        &mut self,
+        key: &WorkloadKey,
+        uid: Uid,
+        mut spec: Arc<WorkloadSpec>,
+        sent: &SentContents<'_>,
+    ) -> Result<Outcome, Refusal> {
         if let Some(existing) = self.state.find(key) {
             // The same UID means the same submission: its client did not get the first response.
             return if existing.uid() == uid {
@@ -41,6 +51,10 @@ impl CommandContext<'_> {
         if spec.placement.same_cluster_as.as_ref() == Some(&key.name) {
             let problem = "this is the workload itself, which could then never be placed: remove the field".into();
             return Err(Refusal::Invalid(vec![SpecError { field: "spec.placement.sameClusterAs".into(), problem }]));
+        }
+        if !spec.objects.is_empty() {
+            let stored = self.store_contents(&key.namespace, &mut Arc::make_mut(&mut spec).objects, sent);
+            stored.map_err(|problem| Refusal::Invalid(vec![SpecError { field: "spec.objects".into(), problem }]))?;
         }
         let awaits = self.state.dependencies_of_new(key, &spec);
         let order = self.state.submitted;
@@ -77,6 +91,27 @@ impl CommandContext<'_> {
         Ok(Outcome::Submitted { version: self.index, existed: false })
     }
 
+    /// Moves the contents of a workload's objects into the state, and checks that it has the others.
+    fn store_contents(
+        &mut self,
+        namespace: &Namespace,
+        objects: &mut [Companion],
+        sent: &SentContents<'_>,
+    ) -> Result<(), String> {
+        let mut bytes = 0;
+        for object in &mut *objects {
+            let stored = self.state.contents.get(namespace, &object.digest);
+            if stored.is_none() && object.content.is_none() {
+                // The workload of the list that has it may have been rejected.
+                object.content = sent.get(&(namespace, &*object.digest)).map(|text| Arc::clone(text));
+            }
+            let unknown = || format!("the content of {} is not stored any more: submit the object itself", object.name);
+            bytes += object.content.as_ref().or(stored).ok_or_else(unknown)?.len();
+        }
+        companions_too_large(bytes).map_or(Ok(()), Err)?;
+        self.state.contents.take(namespace, objects, self.now)
+    }
+
     /// Returns the pool that the workload names, or otherwise the one of its namespace.
     fn pool_of(&self, key: &WorkloadKey, spec: &WorkloadSpec) -> Result<PoolName, Refusal> {
         let pools = &self.state.pools;
@@ -107,7 +142,7 @@ fn dependency_cycle(cycle: &[WorkloadName]) -> SpecError {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use protocol::ids::{LogIndex, Namespace, UnixMs, WorkloadName};
+    use protocol::ids::{LogIndex, UnixMs, WorkloadName};
     use protocol::resources::{Cpu, Gpus, Memory};
     use protocol::workload::{BatchSpec, GroupSpec};
 

@@ -40,9 +40,14 @@ impl Command {
 impl CommandContext<'_> {
     pub(super) fn submit_list(&mut self, items: &[Submission], atomic: bool) -> Result<Outcome, Refusal> {
         let mut before = atomic.then(|| self.state.clone());
+        let objects =
+            items.iter().flat_map(|item| item.spec.objects.iter().map(|object| (&item.key.namespace, object)));
+        let sent = objects
+            .filter_map(|(namespace, object)| Some(((namespace, &*object.digest), object.content.as_ref()?)))
+            .collect();
         let mut results = Vec::with_capacity(items.len());
         for (index, Submission { key, uid, spec }) in items.iter().enumerate() {
-            let result = self.submit(key, *uid, Arc::clone(spec));
+            let result = self.submit(key, *uid, Arc::clone(spec), &sent);
             if let Err(cause) = &result
                 && let Some(before) = before.take()
             {

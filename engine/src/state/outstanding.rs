@@ -5,7 +5,7 @@ use protocol::control::{LaunchOrder, Order, ResizeOrder, StopOrder};
 use protocol::ids::{ClusterName, CommandNumber};
 use protocol::workload::WorkloadSpec;
 
-use super::{Attempt, State, Workload};
+use super::{Attempt, Contents, State, Workload};
 
 /// How long a stopped attempt has to exit by itself before it is killed, in ms.
 pub const GRACE_MS: u64 = 10_000;
@@ -32,7 +32,7 @@ impl State {
             .filter(|(_, attempt)| attempt.incarnation == receiver.incarnation)
             .flat_map(|(workload, attempt)| {
                 let is_unconfirmed = attempt.revision == 0 && attempt.stop.is_none();
-                let launch = is_unconfirmed.then(|| (attempt.launch, launch_order(workload, attempt)));
+                let launch = is_unconfirmed.then(|| (attempt.launch, launch_order(workload, attempt, &self.contents)));
                 launch.into_iter().chain(resize_orders(workload, attempt)).chain(stop_order(workload, attempt))
             })
             .collect();
@@ -43,8 +43,11 @@ impl State {
 
 /// Returns the order that starts an attempt. Its specification names the workload's pool even if an
 /// ownership rule chose it, so that the attempt knows in which pool it runs.
-pub(crate) fn launch_order(workload: &Workload, attempt: &Attempt) -> Order {
-    let spec = WorkloadSpec { pool: Some(workload.pool.clone().into()), ..(*workload.spec).clone() };
+pub(crate) fn launch_order(workload: &Workload, attempt: &Attempt, contents: &Contents) -> Order {
+    let mut spec = WorkloadSpec { pool: Some(workload.pool.clone().into()), ..(*workload.spec).clone() };
+    for object in &mut spec.objects {
+        object.content = contents.get(&workload.key.namespace, &object.digest).cloned();
+    }
     Order::Launch(Box::new(LaunchOrder {
         attempt: workload.attempt_id(attempt.number),
         key: workload.key.clone(),

@@ -37,6 +37,7 @@ impl WorkloadSpec {
         self.check_times(&mut bad);
         self.check_dependencies(&mut bad);
         self.check_data(&mut bad);
+        self.check_companions(&mut bad);
         self.check_clusters(&mut bad);
         self.check_secrets(&mut bad);
         self.check_tokens(&mut bad);

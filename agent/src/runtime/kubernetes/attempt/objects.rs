@@ -6,12 +6,13 @@
 
 use kube::core::DynamicObject;
 use protocol::control::AttemptState;
+use protocol::errors::FailureClass;
 
 use super::super::api_client::RequestError;
 use super::super::api_client::request_limit::RequestPermit;
 use super::super::api_client::writes::{UnknownFields, WriteMode};
-use super::super::failure::infrastructure;
-use super::super::kinds::Manifest;
+use super::super::failure::{failed, infrastructure};
+use super::super::kinds::{Kind, Manifest};
 use super::super::labels::{MANAGED_BY, attempt_of};
 use super::super::launch_cache::PodClass;
 use super::super::manifests::Manifests;
@@ -21,7 +22,7 @@ use crate::runtime::tokens::AttemptTokens;
 
 /// Tries the objects and their pods as dry runs. The error is the state with which the attempt ends.
 pub(super) async fn try_all(context: &AttemptContext, manifests: &Manifests) -> Result<(), AttemptState> {
-    for manifest in manifests.objects.iter().skip(1) {
+    for manifest in manifests.companions.iter().chain(&manifests.objects).skip(1) {
         let (api, namespace) = (context.api(), manifests.namespace.as_str());
         let try_create =
             || async { dry_run(context, api.permit().await, namespace, manifest, fields(manifests)).await };
@@ -41,7 +42,7 @@ pub(super) async fn create(
 ) -> Result<(), AttemptState> {
     // Tokens are issued only now: an attempt that can never succeed needs none.
     TokenSecrets::of(context, manifests).create(tokens).await?;
-    for manifest in &manifests.objects {
+    for manifest in manifests.companions.iter().chain(&manifests.objects) {
         create_one(context, manifests, manifest).await?;
     }
     Ok(())
@@ -99,6 +100,20 @@ async fn create_one(context: &AttemptContext, manifests: &Manifests, manifest: &
         Err(RetryError::AlreadyExists) => match find(context, namespace, manifest).await? {
             // An earlier request created it without a response.
             Some(found) if is_own(context, &found) => Ok(()),
+            Some(found) if manifest.kind == Kind::Service && manifests.companions.contains(manifest) => {
+                match attempt_of(found.metadata.labels.as_ref()) {
+                    // Its owner has created what the job's file describes.
+                    None => Ok(()),
+                    Some(_) => Err(failed(
+                        FailureClass::Capacity,
+                        format!(
+                            "Service {} selects the pods of {}: it waits for that to end, unless it gets a Service of another name",
+                            manifest.name,
+                            owner(&found)
+                        ),
+                    )),
+                }
+            }
             Some(found) => Err(infrastructure(format!(
                 "the name {} of a {} in namespace {namespace} is taken by {}; it is left alone",
                 manifest.name,

@@ -15,6 +15,8 @@ pub(in crate::runtime::kubernetes) struct ObjectScope {
     pub framework: Option<Framework>,
     /// The names of the Secrets that the attempt may have.
     pub secrets: Vec<String>,
+    /// True if ConfigMaps or Services came with its manifest.
+    pub has_companions: bool,
 }
 
 impl ObjectScope {
@@ -25,13 +27,14 @@ impl ObjectScope {
         let of_ray = (framework == Some(Framework::Ray)).then_some(RAY_TOKEN);
         let secrets = (0..order.spec.tokens.len()).chain(of_ray);
         let secrets = secrets.map(|index| token_secret(&order.key, order.attempt, index)).collect();
-        Self { namespace, framework, secrets }
+        Self { namespace, framework, secrets, has_companions: !order.spec.objects.is_empty() }
     }
 
     /// Returns the kinds of the attempt's objects. Secrets are not among them: nobody may list
     /// those.
     pub(super) fn kinds(&self, uses_claims: bool) -> impl Iterator<Item = Kind> {
         let kinds: &[Kind] = match self.framework {
+            Some(Framework::Batch) if self.has_companions => &[Kind::Job, Kind::Pod, Kind::Service, Kind::ConfigMap],
             Some(Framework::Batch) => &[Kind::Job, Kind::Pod, Kind::Service],
             Some(Framework::Ray) => &[
                 Kind::RayJob,

@@ -62,6 +62,8 @@ pub struct Manifests {
     pub tokens: Vec<Manifest>,
     /// The Secret with the token of its Ray cluster, if it has one.
     pub ray_token: Option<Manifest>,
+    /// The ConfigMaps and Services that came with the main object. They are created before it.
+    pub companions: Vec<Manifest>,
     /// The other objects, in the order in which they are created.
     pub objects: Vec<Manifest>,
     /// One pod of each sort that controllers will create, for dry runs.
@@ -78,6 +80,7 @@ impl Manifests {
     /// Drops what is only needed to create the objects. Thousands of attempts live at once, and an
     /// object takes tens of KiB.
     pub fn once_created(mut self) -> Self {
+        self.companions = vec![];
         self.objects.iter_mut().for_each(|manifest| manifest.object = Value::Null);
         // Quotas are checked for executors, which Spark's driver creates later.
         if self.framework != Framework::Spark {

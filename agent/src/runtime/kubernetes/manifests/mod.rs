@@ -63,6 +63,7 @@ impl Manifests {
             is_given: order.spec.manifest.is_some(),
             tokens: layout.token_secrets(),
             ray_token: layout.ray_token_secret(),
+            companions: objects.last().map(|main| layout.companions(&main.name)).unwrap_or_default(),
             objects: layout.claim_templates().chain(layout.network_policy(framework)).chain(objects).collect(),
             members: members.collect(),
             guards: guards.collect(),

@@ -12,6 +12,7 @@
 //!
 //! Existing priority classes, service accounts, node selectors and security contexts stay.
 
+mod companions;
 mod job;
 mod metadata;
 mod pod;
@@ -34,7 +35,8 @@ pub(super) fn objects(
     framework: Framework,
     manifest: &NativeManifest,
 ) -> Result<FrameworkObjects, ManifestError> {
-    let object = manifest.object();
+    let mut object = manifest.object();
+    layout.use_own_config_maps(&mut object);
     let mut made = match framework {
         Framework::Batch => job::objects(layout, object),
         Framework::Ray => ray::objects(layout, object),

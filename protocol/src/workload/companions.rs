@@ -1,0 +1,124 @@
+//! ConfigMaps and Services that come with a manifest. They are created with each attempt, and deleted with it.
+//!
+//! A sweep has thousands of jobs with the same ConfigMap. So the replicated state keeps each content once, and a
+//! stored specification has only its digest.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use record::Record;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::{Value, json};
+
+use super::{WorkloadSpec, without_server};
+use crate::kubernetes::is_dns_name;
+
+/// The most objects that come with one workload.
+pub const MAX_COMPANIONS: usize = 32;
+/// Their largest size together, in bytes of JSON. They must fit into the record of an attempt, with the manifest.
+pub const MAX_COMPANION_BYTES: usize = 256 * 1024;
+
+/// The kind of an object that comes with a manifest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Record)]
+pub enum CompanionKind {
+    /// A ConfigMap.
+    ConfigMap,
+    /// A Service.
+    Service,
+}
+
+/// An object that comes with a manifest. It is written as the Kubernetes object itself, or as `kind`, `name` and
+/// `digest` if its content is stored.
+#[derive(Debug, Clone, PartialEq, Eq, Record)]
+pub struct Companion {
+    /// Its kind.
+    pub kind: CompanionKind,
+    /// Its name in the manifest.
+    pub name: String,
+    /// The SHA-256 of its content. It is empty until a server has computed it.
+    pub digest: String,
+    /// The object as JSON. `None` if the replicated state has it.
+    pub content: Option<Arc<String>>,
+}
+
+impl Companion {
+    /// Reads a Kubernetes object, without what an API server wrote.
+    ///
+    /// # Errors
+    /// It can't come with a workload. The message says why.
+    pub fn new(object: &Value) -> Result<Self, String> {
+        let kind = CompanionKind::deserialize(&object["kind"]).map_err(|_| "its kind must be ConfigMap or Service")?;
+        let name = object["metadata"]["name"].as_str().or(object["name"].as_str()).filter(|name| is_dns_name(name));
+        let name = name.ok_or("it needs a name of a-z, 0-9, '-' and '.'")?.to_owned();
+        if let Some(digest) = object["digest"].as_str() {
+            return Ok(Self { kind, name, digest: digest.to_owned(), content: None });
+        }
+        let mut content = object.clone();
+        content["metadata"] = Value::Object(without_server(&object["metadata"]));
+        (content["metadata"]["name"], content["apiVersion"]) = (json!(name), json!("v1"));
+        if let Some(fields) = content.as_object_mut() {
+            fields.remove("status");
+        }
+        if let Some(spec) = content.get_mut("spec").and_then(Value::as_object_mut) {
+            let is_inside = spec.get("type").is_none_or(|kind| kind == "ClusterIP");
+            if !is_inside || spec.get("externalIPs").is_some_and(|all| !all.is_null()) {
+                return Err("a job may have only Services of the type ClusterIP, without externalIPs".into());
+            }
+            // An exported Service has the address that it got in its cluster.
+            spec.retain(|field, value| field != "clusterIPs" && (field != "clusterIP" || value == "None"));
+        }
+        Ok(Self { kind, name, digest: String::new(), content: Some(Arc::new(content.to_string())) })
+    }
+
+    /// Returns the Kubernetes object, or `None` if only the replicated state has it.
+    pub fn object(&self) -> Option<Value> {
+        serde_json::from_str(self.content.as_ref()?).ok()
+    }
+}
+
+impl Serialize for Companion {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let reference = || json!({"kind": self.kind, "name": self.name, "digest": self.digest});
+        self.object().unwrap_or_else(reference).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Companion {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::new(&Value::deserialize(deserializer)?).map_err(serde::de::Error::custom)
+    }
+}
+
+/// Returns the error for objects of this size together, if they are too large.
+pub fn companions_too_large(bytes: usize) -> Option<String> {
+    (bytes > MAX_COMPANION_BYTES).then(|| {
+        format!(
+            "its ConfigMaps and Services have {bytes} bytes, and may have {MAX_COMPANION_BYTES}: create the large ones in the \
+             clusters, and leave them out here"
+        )
+    })
+}
+
+impl WorkloadSpec {
+    pub(super) fn check_companions(&self, bad: &mut impl FnMut(String, String)) {
+        let (all, field) = (&self.objects, || "spec.objects".to_owned());
+        if !all.is_empty() && self.manifest.is_none() {
+            bad(field(), "only a manifest can refer to them: set spec.manifest, or leave them out".into());
+        }
+        if all.len() > MAX_COMPANIONS {
+            return bad(
+                field(),
+                format!("{} ConfigMaps and Services; at most {MAX_COMPANIONS} are allowed", all.len()),
+            );
+        }
+        if let Some(problem) =
+            companions_too_large(all.iter().flat_map(|one| &one.content).map(|text| text.len()).sum())
+        {
+            bad(field(), problem);
+        }
+        let mut names = BTreeSet::new();
+        for (index, object) in all.iter().enumerate().filter(|(_, object)| !names.insert((object.kind, &object.name))) {
+            bad(format!("spec.objects[{index}]"), format!("{} is listed twice: once is enough", object.name));
+        }
+    }
+}

@@ -29,7 +29,7 @@ struct CapacityParams {
 impl CapacityParams {
     fn read(params: &Params) -> Result<Self, ApiError> {
         let query = Self {
-            sku: params.parsed("sku")?,
+            sku: params.given("sku").map(Sku::from_driver),
             region: params.parsed("region")?,
             gang: params.parsed("gang")?,
             gpus_per_node: params.parsed("gpus-per-node")?,
@@ -52,9 +52,15 @@ impl CapacityParams {
 /// of the largest node of that model. The response is based on what the agents report to this
 /// replica.
 pub async fn get(State(api): State<Api>, Query(params): Query<Params>) -> Result<Json<CapacityAnswer>, ApiError> {
-    let query = CapacityParams::read(&params)?;
-    let capacity = api.read_aside(Consistency::Stale, move |view| free_capacity(view, &query)).await?;
-    Ok(Json(capacity))
+    let mut query = CapacityParams::read(&params)?;
+    let answer = move |view: &View<'_>| {
+        if let Some(model) = query.sku.as_mut().filter(|model| !model.is_listed()) {
+            let found = model.in_fleet(&view.capacity.models());
+            *model = found.map_err(|unknown| ApiError::Malformed(format!("parameter sku: {unknown}")))?;
+        }
+        Ok(Json(free_capacity(view, &query)))
+    };
+    api.read_aside(Consistency::Stale, answer).await?
 }
 
 fn free_capacity(view: &View<'_>, query: &CapacityParams) -> CapacityAnswer {

@@ -26,6 +26,7 @@ mod dev;
 mod exit;
 mod guard;
 mod manifest;
+mod models;
 mod render;
 mod roles;
 mod server;

@@ -1,7 +1,7 @@
 //! The clusters' capacity as the planner sees it. The coordinator builds it from the agents'
 //! capacity frames. It is never in the log.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
@@ -23,6 +23,16 @@ pub const IDLE_AFTER_MS: u64 = 60_000;
 pub struct Capacity {
     /// By cluster. A cluster that has joined but is not in it has not sent a frame yet.
     pub clusters: BTreeMap<ClusterName, ClusterCapacity>,
+}
+
+impl Capacity {
+    /// Returns the GPU models of all nodes.
+    pub fn models(&self) -> BTreeSet<Sku> {
+        let nodes = self.clusters.values().flat_map(|cluster| &cluster.nodes);
+        let mut models = BTreeSet::new();
+        models.extend(nodes.filter_map(|node| node.sku.clone()));
+        models
+    }
 }
 
 /// The capacity of one cluster.

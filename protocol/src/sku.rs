@@ -4,8 +4,10 @@
 //! and never used in place of the whole GPU. The profile has NVIDIA's name, with attributes after a
 //! dot: `1g.10gb.me`.
 
+mod models;
 mod slices;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
@@ -14,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use crate::kubernetes::is_other_accelerator;
+use models::{BRANDS, MODELS};
 
 /// The canonical name of a GPU model, such as `H100`, `A100-80GB` or, for a MIG slice,
 /// `H100-MIG-1g.10gb`.
@@ -33,41 +36,6 @@ impl Record for Sku {
     }
 }
 
-/// The known models, with the names that NVML (`nvmlDeviceGetName`) and GPU feature discovery
-/// (`nvidia.com/gpu.product`) use for them. Comparisons ignore case, spaces, `-` and `_`.
-const MODELS: &[(&str, &[&str])] = &[
-    ("B200", &["NVIDIA B200"]),
-    ("GB200", &["NVIDIA GB200"]),
-    ("H200", &["NVIDIA H200", "H200-141GB", "NVIDIA H200 NVL"]),
-    ("H100", &["NVIDIA H100 80GB HBM3", "NVIDIA H100 SXM5 80GB", "H100-80GB", "H100-SXM"]),
-    ("H100-PCIE", &["NVIDIA H100 PCIe"]),
-    ("H100-NVL", &["NVIDIA H100 NVL"]),
-    ("GH200", &["NVIDIA GH200 480GB", "NVIDIA GH200 120GB"]),
-    ("H20", &["NVIDIA H20"]),
-    ("H800", &["NVIDIA H800"]),
-    ("A100-80GB", &["NVIDIA A100-SXM4-80GB", "NVIDIA A100 80GB PCIe", "A100-SXM4-80GB"]),
-    ("A100-40GB", &["NVIDIA A100-SXM4-40GB", "NVIDIA A100-PCIE-40GB", "A100"]),
-    ("A800", &["NVIDIA A800-SXM4-80GB"]),
-    ("A30", &["NVIDIA A30"]),
-    ("A10", &["NVIDIA A10"]),
-    ("A10G", &["NVIDIA A10G"]),
-    ("A16", &["NVIDIA A16"]),
-    ("A2", &["NVIDIA A2"]),
-    ("A40", &["NVIDIA A40"]),
-    ("L4", &["NVIDIA L4"]),
-    ("L40", &["NVIDIA L40"]),
-    ("L40S", &["NVIDIA L40S"]),
-    ("V100", &["Tesla V100-SXM2-16GB", "Tesla V100-PCIE-16GB", "V100M16", "V100-16GB"]),
-    ("V100-32GB", &["Tesla V100-SXM2-32GB", "Tesla V100-PCIE-32GB", "V100M32"]),
-    ("T4", &["Tesla T4", "NVIDIA T4"]),
-    ("P100", &["Tesla P100-PCIE-16GB", "Tesla P100-SXM2-16GB"]),
-    ("P4", &["Tesla P4"]),
-    ("K80", &["Tesla K80"]),
-    ("RTX-4090", &["NVIDIA GeForce RTX 4090"]),
-    ("RTX-3090", &["NVIDIA GeForce RTX 3090"]),
-    ("RTX-6000-ADA", &["NVIDIA RTX 6000 Ada Generation"]),
-];
-
 /// An unknown GPU model.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("unknown GPU model {text:?}{}", .nearest.as_ref().map(|n| format!(": did you mean {n}?")).unwrap_or_else(|| format!(" (known: {})", known().join(", "))))]
@@ -82,12 +50,29 @@ fn plain(text: &str) -> String {
     text.chars().filter(|c| !matches!(c, ' ' | '-' | '_')).flat_map(char::to_lowercase).collect()
 }
 
+/// Returns a name for comparisons, without the brands at its start.
+fn unbranded(text: &str) -> String {
+    let mut rest = plain(text);
+    while let Some(brand) = BRANDS.iter().find(|brand| rest.starts_with(**brand)) {
+        rest.drain(..brand.len());
+    }
+    rest
+}
+
+/// Returns true if a driver could have given this name to a model.
+fn is_from_driver(text: &str) -> bool {
+    let is_plain = text.len() <= 63 && text.chars().all(|c| c.is_ascii_alphanumeric() || " -_.()".contains(c));
+    let first = text.split([' ', '-']).next().unwrap_or_default();
+    is_plain && BRANDS.iter().any(|brand| first.eq_ignore_ascii_case(brand)) && !unbranded(text).is_empty()
+}
+
 fn known() -> Vec<&'static str> {
     MODELS.iter().map(|(name, _)| *name).collect()
 }
 
 impl Sku {
-    /// Returns the known model with this name or alias. For names that people write.
+    /// Returns the known model with this name or alias, or a new model with a name such as
+    /// `NVIDIA L20`. For names that people write.
     ///
     /// # Errors
     /// The error suggests the most similar model.
@@ -98,11 +83,17 @@ impl Sku {
         if let Some(accelerator) = Self::of_resource(text) {
             return Ok(accelerator);
         }
+        if let Some((name, _)) = MODELS.iter().find(|(name, _)| *name == text) {
+            return Ok(Self((*name).into()));
+        }
         let wanted = plain(text);
         for (name, aliases) in MODELS {
             if plain(name) == wanted || aliases.iter().any(|a| plain(a) == wanted) {
                 return Ok(Self((*name).into()));
             }
+        }
+        if is_from_driver(text) {
+            return Ok(Self::as_given(text));
         }
         let nearest = MODELS
             .iter()
@@ -120,11 +111,31 @@ impl Sku {
         if let Some((gpu, profile)) = slices::split(text) {
             return Self::from_driver(gpu).slice(&profile);
         }
-        Self::parse(text).unwrap_or_else(|_| {
-            let name_as_given: String =
-                text.trim().chars().take(63).map(|c| if c.is_whitespace() { '-' } else { c }).collect();
-            Self(name_as_given.into())
-        })
+        Self::parse(text).unwrap_or_else(|_| Self::as_given(text))
+    }
+
+    fn as_given(text: &str) -> Self {
+        Self(text.trim().chars().take(63).map(|c| if c.is_whitespace() { '-' } else { c }).collect())
+    }
+
+    /// Returns true if this is a known model, which means the same in every fleet.
+    pub fn is_listed(&self) -> bool {
+        let gpu = self.0.split_once(slices::SEPARATOR).map_or(self.as_str(), |(gpu, _)| gpu);
+        MODELS.iter().any(|(name, _)| *name == gpu) || self.resource().is_some()
+    }
+
+    /// Returns the model of a fleet that this name means, such as `NVIDIA-L20` for `L20`. A model
+    /// that the fleet lacks must be one that [`Self::parse`] accepts.
+    ///
+    /// # Errors
+    /// The error suggests the most similar model.
+    pub fn in_fleet(&self, fleet: &BTreeSet<Sku>) -> Result<Self, UnknownSku> {
+        if self.is_listed() || fleet.contains(self) {
+            return Ok(self.clone());
+        }
+        let wanted = unbranded(&self.0);
+        let same = fleet.iter().find(|model| unbranded(&model.0) == wanted);
+        same.cloned().map_or_else(|| Self::parse(&self.0), Ok)
     }
 
     /// Returns the model's name.
@@ -203,13 +214,6 @@ impl<'de> Deserialize<'de> for Sku {
     fn deserialize<D: serde::Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
         Ok(Self::from_driver(&String::deserialize(d)?))
     }
-}
-
-/// Deserializes models that people wrote. The error for an unknown one suggests the most similar
-/// model.
-pub fn strict<'de, D: serde::Deserializer<'de>>(d: D) -> Result<Vec<Sku>, D::Error> {
-    let texts = Vec::<String>::deserialize(d)?;
-    texts.iter().map(|t| Sku::parse(t).map_err(serde::de::Error::custom)).collect()
 }
 
 /// Returns the canonical MIG profile for one from a resource name (`nvidia.com/mig-1g.10gb`), or

@@ -4,6 +4,7 @@
 mod check;
 mod clusters;
 mod companions;
+mod models;
 mod native;
 mod placement;
 mod ray_version;
@@ -21,7 +22,7 @@ use crate::ids::{DataName, GroupName, WorkloadName};
 use crate::kubernetes::PodConstraints;
 use crate::pool::PoolPath;
 use crate::resources::{Cpu, Gpus, Memory, Resources, Span};
-use crate::sku::{self, Sku};
+use crate::sku::Sku;
 
 pub use clusters::ClusterSpec;
 pub use companions::{Companion, CompanionKind, MAX_COMPANION_BYTES, MAX_COMPANIONS, companions_too_large};
@@ -272,7 +273,7 @@ pub struct GroupSpec {
     pub gpus: Gpus,
     /// The accepted GPU models, best first. If empty, any whole GPU is accepted. MIG slices must be
     /// named.
-    #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "sku::strict")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gpu: Vec<Sku>,
 }
 

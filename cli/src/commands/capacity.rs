@@ -5,6 +5,7 @@ use protocol::sku::Sku;
 
 use crate::args::Global;
 use crate::client::CapacityQuery;
+use crate::exit::Failure;
 use crate::render::{Out, capacity, progress};
 use crate::server::{PATIENCE_TO_READ, connect};
 
@@ -15,7 +16,7 @@ use crate::server::{PATIENCE_TO_READ, connect};
 )]
 pub struct Args {
     /// Show only this GPU model; all common names are accepted
-    #[arg(long, value_name = "MODEL")]
+    #[arg(long, value_name = "MODEL", value_parser = crate::models::parse)]
     sku: Option<Sku>,
     /// Show only clusters in this region
     #[arg(long)]
@@ -30,6 +31,9 @@ pub struct Args {
 
 /// Runs the command.
 pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
+    if let Some(model) = args.sku.as_ref().filter(|model| !model.is_listed()) {
+        model.in_fleet(&crate::models::of_fleet(global).await).map_err(|e| Failure::input(format!("--sku: {e}")))?;
+    }
     let client = connect(global, PATIENCE_TO_READ)?;
     let query =
         CapacityQuery { sku: args.sku, region: args.region, gang: args.gang, gpus_per_node: args.gpus_per_node };

@@ -45,7 +45,7 @@ pub struct Inline {
     #[arg(long, value_name = "G", requires = "name", conflicts_with = "file")]
     gpus: Option<Gpus>,
     /// Accepted GPU models, in order of preference
-    #[arg(long, value_name = "MODEL", requires = "gpus", conflicts_with = "file", value_delimiter = ',')]
+    #[arg(long, value_name = "MODEL", requires = "gpus", conflicts_with = "file", value_delimiter = ',', value_parser = crate::models::parse)]
     gpu: Vec<Sku>,
     /// CPU cores per member [default: 1]
     #[arg(long, value_name = "CORES", requires = "name", conflicts_with = "file")]

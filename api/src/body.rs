@@ -79,6 +79,10 @@ impl RequestBody {
     /// # Errors
     /// The body is invalid. The message names the position and the field.
     pub fn parse<T: DeserializeOwned>(self) -> Result<T, ApiError> {
+        self.parse_single()
+    }
+
+    pub(crate) fn parse_single<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
         parse(self.format.clone()?, self.up_to(MAX_BODY)?)
     }
 
@@ -90,9 +94,27 @@ impl RequestBody {
         parse(self.format.clone()?, self.up_to(MAX_LIST_BYTES)?)
     }
 
-    /// Returns false if the body certainly is no list, without parsing it.
-    pub fn may_be_list(&self) -> bool {
-        self.bytes.as_ref().is_ok_and(|bytes| std::str::from_utf8(bytes).is_ok_and(|text| text.contains("List")))
+    /// Returns a body that may be as large as a list of workloads.
+    pub(crate) fn list_bytes(&self) -> Result<&[u8], ApiError> {
+        self.format.clone()?;
+        self.up_to(MAX_LIST_BYTES)
+    }
+
+    pub(crate) fn contains(&self, part: &str) -> bool {
+        self.text().is_some_and(|text| text.contains(part))
+    }
+
+    pub(crate) fn is_utf_16(&self) -> bool {
+        self.bytes.as_ref().is_ok_and(|bytes| matches!(bytes[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]))
+    }
+
+    /// Returns the text of a body in YAML.
+    pub(crate) fn yaml(&self) -> Option<&str> {
+        (self.format == Ok(BodyFormat::Yaml)).then(|| self.text()).flatten()
+    }
+
+    fn text(&self) -> Option<&str> {
+        std::str::from_utf8(self.bytes.as_ref().ok()?).ok()
     }
 
     fn up_to(&self, limit: usize) -> Result<&[u8], ApiError> {
@@ -182,12 +204,6 @@ mod tests {
     fn an_unknown_yaml_field_is_named_with_what_was_expected() {
         let text = fault(BodyFormat::Yaml, &format!("{HEAD}    - {{cpuu: 1, cpu: 1, memory: 1Gi}}\n"));
         assert!(text.contains("unknown field `cpuu`") && text.contains("memory") && text.contains("line 8"), "{text}");
-    }
-
-    #[test]
-    fn an_unknown_model_suggests_the_nearest() {
-        let text = fault(BodyFormat::Yaml, &format!("{HEAD}    - {{cpu: 1, memory: 1Gi, gpus: 1, gpu: [H10O]}}\n"));
-        assert!(text.contains("did you mean H100?") && text.contains("spec.batch.groups[0].gpu"), "{text}");
     }
 
     #[test]

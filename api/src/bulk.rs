@@ -10,59 +10,22 @@ use axum::response::{IntoResponse, Response};
 use coordinator::handle::{View, ViewCopy};
 use engine::commands::{Command, Outcome, Refusal, Submission};
 use engine::plan;
+use manifest::Entry;
 use protocol::api::{API_VERSION, MAX_LIST_ITEMS, SubmissionResult, SubmissionResults, WorkloadObject};
 use protocol::ids::{Namespace, WorkloadKey};
 use protocol::workload::WorkloadSpec;
-use serde::Deserialize;
-use serde::de::IgnoredAny;
 
+use super::admission::Admission;
 use super::archive::{self, FoundWorkload};
 use super::body::{JsonResponse, RequestBody};
 use super::dry_run::DryRun;
 use super::errors::ApiError;
 use super::params::Params;
+use super::submission::{self, Submitted};
 use super::{Api, objects, workloads};
 
 /// How long the clusters are searched for the warnings of one list.
 const WARNINGS_TIME: Duration = Duration::from_secs(1);
-/// The kinds of a list.
-const KINDS: [&str; 2] = ["List", "WorkloadList"];
-
-/// A submitted list.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct List {
-    #[serde(rename = "apiVersion")]
-    _api_version: Option<IgnoredAny>,
-    #[serde(rename = "metadata")]
-    _metadata: Option<IgnoredAny>,
-    kind: String,
-    items: Vec<WorkloadObject>,
-}
-
-/// The body of a submission.
-pub enum Submitted {
-    List(List),
-    /// Anything else, not parsed yet.
-    Single(RequestBody),
-}
-
-/// Parses a body if it is a list.
-pub async fn parse_if_list(api: &Api, body: RequestBody) -> Result<Submitted, ApiError> {
-    #[derive(Deserialize)]
-    struct Head {
-        kind: String,
-    }
-    if !body.may_be_list() {
-        return Ok(Submitted::Single(body));
-    }
-    let parse = move || match body.parse_list::<List>() {
-        Ok(list) if KINDS.contains(&list.kind.as_str()) => Ok(Submitted::List(list)),
-        Err(error) if KINDS.contains(&body.parse_list::<Head>()?.kind.as_str()) => Err(error),
-        _ => Ok(Submitted::Single(body)),
-    };
-    api.compute(parse).await?
-}
 
 /// `POST …/workloads`: a list with workloads of any namespaces.
 pub async fn create(
@@ -71,10 +34,9 @@ pub async fn create(
     dry_run: DryRun,
     body: RequestBody,
 ) -> Result<Response, ApiError> {
-    match parse_if_list(&api, body).await? {
+    match submission::read(&api, body, None).await? {
         Submitted::List(list) => submit_list(&api, None, &params, dry_run, list).await,
-        Submitted::Single(body) => {
-            body.parse::<IgnoredAny>()?;
+        Submitted::Single(_) => {
             let text = "this path takes kind List: post a single workload to …/namespaces/NAMESPACE/workloads";
             Err(ApiError::MethodNotAllowed(text.into()))
         }
@@ -87,12 +49,12 @@ pub async fn submit_list(
     namespace: Option<Namespace>,
     params: &Params,
     dry_run: DryRun,
-    list: List,
+    list: Vec<Entry>,
 ) -> Result<Response, ApiError> {
     let atomic = params.given("atomic").is_none() || params.switch("atomic")?;
     let with_objects = params.switch("objects")?;
-    let checker = api.clone();
-    let (mut results, items) = api.compute(move || check(&checker, namespace, list, atomic)).await??;
+    let admission = Admission::of(api, &list).await?;
+    let (mut results, items) = api.compute(move || check(admission, namespace, list, atomic)).await??;
     if !items.is_empty() {
         let items = Arc::new(items);
         let command = Command::SubmitList { items: items.clone(), atomic };
@@ -113,29 +75,27 @@ pub async fn submit_list(
     api.compute(move || (code, JsonResponse(&results)).into_response()).await
 }
 
-/// Checks what needs no state. Returns a result for every workload, and those without an error.
+/// Admits the workloads. Returns a result for each, and those without an error.
 fn check(
-    api: &Api,
+    mut admission: Admission,
     namespace: Option<Namespace>,
-    list: List,
+    list: Vec<Entry>,
     atomic: bool,
 ) -> Result<(Vec<SubmissionResult>, Vec<Submission>), ApiError> {
-    let count = list.items.len();
+    let count = list.len();
     if count > MAX_LIST_ITEMS {
         let text = format!("the list has {count} items, and may have {MAX_LIST_ITEMS}: send several lists");
         return Err(ApiError::TooLarge(text));
     }
     let default = Namespace::new("default")?;
     let (mut results, mut items) = (Vec::with_capacity(count), Vec::with_capacity(count));
-    for (index, object) in list.items.into_iter().enumerate() {
-        let namespace = namespace.as_ref().or(object.metadata.namespace.as_ref()).unwrap_or(&default).clone();
-        let checked = workloads::check_head(&object, namespace.clone())
-            .and_then(|key| Ok((workloads::check_spec(api, &key, &object)?, key)));
-        let name = object.metadata.name;
-        let mut result =
-            SubmissionResult { namespace, name, code: 0, uid: None, error: None, warnings: vec![], object: None };
+    for (index, mut entry) in list.into_iter().enumerate() {
+        let namespace = namespace.as_ref().or(entry.workload.metadata.namespace.as_ref()).unwrap_or(&default).clone();
+        let checked = admission.admit(&mut entry, namespace.clone());
+        let (name, warnings) = (entry.workload.metadata.name, entry.warnings);
+        let mut result = SubmissionResult { namespace, name, code: 0, uid: None, error: None, warnings, object: None };
         match checked {
-            Ok((uid, key)) => items.push(Submission { key, uid, spec: Arc::new(object.spec) }),
+            Ok((key, uid)) => items.push(Submission { key, uid, spec: Arc::new(entry.workload.spec) }),
             Err(error) if atomic => return Err(error.in_list(index)),
             Err(error) => reject(&mut result, &error),
         }
@@ -164,7 +124,7 @@ fn complete(
         match outcome {
             Ok(outcome) => {
                 result.code = if matches!(outcome, Outcome::Submitted { existed: true, .. }) { 200 } else { 201 };
-                result.warnings = warnings(seen, &item.spec, until);
+                result.warnings.extend(warnings(seen, &item.spec, until));
                 (result.uid, result.object) = (Some(item.uid), object.map(Box::new));
             }
             Err(refusal) => reject(result, &error_of(&item.key, refusal)),

@@ -55,13 +55,21 @@ pub async fn get_forecast(
 /// `POST /whatif` with `{"edits": [...]}`: the workloads for which the edits would make a
 /// difference.
 pub async fn post_whatif(State(api): State<Api>, body: RequestBody) -> Result<Json<Changes>, ApiError> {
-    let WhatIfRequest { edits } = body.parse()?;
+    let WhatIfRequest { mut edits } = body.parse()?;
     if edits.is_empty() || edits.len() > MAX_EDITS {
         let given = edits.len();
         return Err(ApiError::Malformed(format!("edits: there are {given}; send 1 to {MAX_EDITS}")));
     }
     let changes = simulate(&api, Consistency::Linearizable, move |state, capacity, memory, now| {
-        whatif(state, capacity, memory, now, &edits)
+        for (index, edit) in edits.iter_mut().enumerate() {
+            if let Edit::Submit { spec, .. } = edit
+                && spec.names_unlisted_model()
+                && let Some(unknown) = spec.resolve_models(&capacity.models()).first()
+            {
+                return Err((index, unknown.to_string()));
+            }
+        }
+        whatif(state, capacity, memory, now, &edits).map_err(|(index, fault)| (index, fault.to_string()))
     });
     changes.await?.map(Json).map_err(|(edit, fault)| ApiError::Malformed(format!("edits[{edit}]: {fault}")))
 }

@@ -5,6 +5,7 @@
 //! The API follows the conventions of Kubernetes where there are any. Requests are JSON or YAML,
 //! responses JSON. This version serves plain HTTP without a login.
 
+mod admission;
 pub mod archive;
 mod aside;
 pub mod backup;
@@ -35,6 +36,7 @@ pub mod restored;
 mod revocations;
 pub mod ring;
 pub mod server;
+mod submission;
 pub mod supply;
 mod upgrade;
 pub mod watch;
@@ -51,6 +53,7 @@ use axum::http::Uri;
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
+use protocol::workload::DefaultRequests;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
@@ -79,6 +82,8 @@ pub struct Settings {
     pub issuer: Option<IssuerUrl>,
     /// Host names under which the API is reached, besides those that no other web site can have.
     pub allowed_hosts: Vec<String>,
+    /// The requests of pods in manifests that have none.
+    pub default_requests: DefaultRequests,
     /// Ends long-lived responses (watches, logs, events, dashboards) when it is cancelled.
     pub stopping: CancellationToken,
 }
@@ -91,6 +96,7 @@ impl Default for Settings {
             ring: 4096,
             issuer: None,
             allowed_hosts: vec![],
+            default_requests: DefaultRequests::default(),
             stopping: CancellationToken::new(),
         }
     }
@@ -239,7 +245,7 @@ fn resources() -> Router<Api> {
         .route(&path("/clusters/{name}/nodes"), get(clusters::nodes))
 }
 
-/// The sockets and host names of a coordinator's API.
+/// The sockets of a coordinator's API, and the settings that its operator chooses.
 #[derive(Debug)]
 pub struct Listeners {
     /// The socket of the API and the pages.
@@ -248,6 +254,8 @@ pub struct Listeners {
     pub probes: Option<std::net::TcpListener>,
     /// Host names under which the API is reached ([`Settings::allowed_hosts`]).
     pub allowed_hosts: Vec<String>,
+    /// The requests of pods that have none ([`Settings::default_requests`]).
+    pub default_requests: DefaultRequests,
 }
 
 /// Serves the API and the pages of a coordinator in this process until the coordinator stops.
@@ -268,6 +276,7 @@ pub fn serve_beside(running: &Running, listeners: Listeners) -> std::io::Result<
             stopping: stopping.clone(),
             issuer,
             allowed_hosts: listeners.allowed_hosts,
+            default_requests: listeners.default_requests,
             ..Settings::default()
         };
         let (api, limits) = (Api::new(handle, settings), ConnectionLimits::default());

@@ -10,20 +10,22 @@ use axum::response::{IntoResponse, Response};
 use engine::commands::{Command, DeletionTarget, Outcome, Refusal};
 use engine::plan;
 use engine::state::WorkloadRecord;
-use protocol::api::{API_VERSION, Status, WorkloadObject};
+use manifest::Entry;
+use protocol::api::{Status, WorkloadObject};
 use protocol::ids::{Namespace, Uid, WorkloadKey, WorkloadName};
-use protocol::workload::{SpecError, WorkloadSpec};
+use protocol::workload::WorkloadSpec;
 use tokio::time::Instant;
 
+use super::admission::Admission;
 use super::archive::FoundWorkload;
 use super::body::{JsonResponse, RequestBody};
-use super::bulk::{self, Submitted};
 use super::dry_run::{Deletion, DryRun};
 use super::errors::ApiError;
 use super::objects::WorkloadCopy;
 use super::params::Params;
 use super::reasons::Reasons;
-use super::{Api, issuer, words};
+use super::submission::{self, Submitted};
+use super::{Api, bulk, words};
 use coordinator::handle::{Consistency, ProposeError, View, ViewCopy};
 
 /// The delay before the first retry of a proposal. It is short because a new leader has usually
@@ -72,17 +74,17 @@ pub async fn create(
     dry_run: DryRun,
     body: RequestBody,
 ) -> Result<Response, ApiError> {
-    let body = match bulk::parse_if_list(&api, body).await? {
-        Submitted::List(list) => {
-            return Box::pin(bulk::submit_list(&api, Some(Namespace::new(namespace)?), &params, dry_run, list)).await;
-        }
-        Submitted::Single(body) => body,
-    };
-    // Parsing consumes the body. It is part of the connection's buffer, which is then free for the
+    let namespace = Namespace::new(namespace)?;
+    // Reading consumes the body. It is part of the connection's buffer, which is then free for the
     // next request.
-    let mut object: WorkloadObject = body.parse()?;
-    let key = check_head(&object, Namespace::new(namespace)?)?;
-    let uid = check_spec(&api, &key, &object)?;
+    let entry = match submission::read(&api, body, Some(&namespace)).await? {
+        Submitted::List(list) => {
+            return Box::pin(bulk::submit_list(&api, Some(namespace), &params, dry_run, list)).await;
+        }
+        Submitted::Single(entry) => entry,
+    };
+    let (Entry { workload: mut object, warnings: mut all_warnings, .. }, key, uid) =
+        admit(&api, entry, namespace).await?;
     // The specification is moved into the command, so that it is copied only once.
     let spec = Box::new(std::mem::take(&mut object.spec));
     let command = Command::Submit { key: key.clone(), uid, spec };
@@ -126,25 +128,16 @@ pub async fn create(
     };
     dry_run.strip_version(&mut shown.metadata);
     let code = if existed { StatusCode::OK } else { StatusCode::CREATED };
-    Ok((code, warning_headers(&warnings), JsonResponse(&shown)).into_response())
+    all_warnings.extend(warnings);
+    Ok((code, warning_headers(&all_warnings), JsonResponse(&shown)).into_response())
 }
 
-/// Checks the specification of a workload, and returns its UID: the one that it has, or a new one.
-pub(super) fn check_spec(api: &Api, key: &WorkloadKey, object: &WorkloadObject) -> Result<Uid, ApiError> {
-    let mut faults = object.spec.problems();
-    faults.extend(issuer::token_problem(api, &object.spec));
-    faults.extend(namespace_problem(&key.namespace));
-    if !faults.is_empty() {
-        return Err(ApiError::Invalid { kind: "Workload", name: key.to_string(), faults });
-    }
-    Ok(object.metadata.uid.unwrap_or_else(|| Uid(uuid::Uuid::now_v7().as_u128())))
-}
-
-fn namespace_problem(namespace: &Namespace) -> Option<SpecError> {
-    namespace.is_of_control_plane().then(|| SpecError {
-        field: "metadata.namespace".into(),
-        problem: format!("{namespace} belongs to the control plane, whose keys a job there could read: choose another"),
-    })
+/// Admits a workload, on another thread if it has a manifest.
+async fn admit(api: &Api, mut entry: Entry, namespace: Namespace) -> Result<(Entry, WorkloadKey, Uid), ApiError> {
+    let mut admission = Admission::of(api, std::slice::from_ref(&entry)).await?;
+    let is_slow = admission.is_slow();
+    let admit = move || admission.admit(&mut entry, namespace).map(|(key, uid)| (entry, key, uid));
+    if is_slow { Box::pin(api.compute(admit)).await? } else { admit() }
 }
 
 /// Returns the error for a name that is in use. If its workload is being deleted, the message says
@@ -156,22 +149,6 @@ async fn name_taken(api: &Api, key: &WorkloadKey, text: String) -> ApiError {
         Ok(true) => format!("workload {key} is being deleted: its name becomes free once its attempt has ended"),
         _ => text,
     })
-}
-
-/// Checks everything of an object except its specification, and returns its key.
-pub(super) fn check_head(object: &WorkloadObject, namespace: Namespace) -> Result<WorkloadKey, ApiError> {
-    if object.api_version != API_VERSION {
-        return Err(ApiError::Malformed(format!("apiVersion is {:?}: write {API_VERSION}", object.api_version)));
-    }
-    if object.kind != "Workload" {
-        return Err(ApiError::Malformed(format!("kind is {:?}: write Workload", object.kind)));
-    }
-    if let Some(other) = object.metadata.namespace.as_ref().filter(|n| **n != namespace) {
-        return Err(ApiError::Malformed(format!(
-            "metadata.namespace is {other}, but the request's path says {namespace}: make them the same"
-        )));
-    }
-    Ok(WorkloadKey { namespace, name: object.metadata.name.clone() })
 }
 
 /// The warnings about a submission.

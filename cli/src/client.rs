@@ -15,6 +15,7 @@ mod visible;
 use std::time::Duration;
 
 use engine::ahead::{Edit, Forecast};
+use manifest::Entry;
 use protocol::api::{
     CapacityAnswer, ClusterObject, ForgetRequest, List, NodeStatus, RevocationRequest, RevocationStatus,
     SubmissionResult, SubmissionResults, UpgradeStatus, WorkloadObject,
@@ -139,10 +140,11 @@ impl Client {
 
     /// Submits a workload. Returns it as it was accepted, with the server's warnings. It is safe to
     /// repeat the request if the workload has a `metadata.uid`, because the server recognises it.
-    pub async fn submit(&self, workload: &WorkloadObject) -> Result<(WorkloadObject, Vec<String>), ClientError> {
+    pub async fn submit(&self, entry: &Entry) -> Result<(WorkloadObject, Vec<String>), ClientError> {
+        let workload = &entry.workload;
         let namespace = workload.metadata.namespace.clone().unwrap_or_else(default_namespace);
         let path = [ROOT, &["namespaces", namespace.as_str(), "workloads"]].concat();
-        let body = serde_json::to_vec(workload).expect("a workload has only text keys");
+        let body = serde_json::to_vec(entry).expect("a workload has only text keys");
         let reply = match self.request(Method::POST, &path, &[], Some(&body)).await {
             Err(ClientError::Refused { status, retried: true }) if status.code == 409 => {
                 // An earlier attempt may have succeeded without a response. Then the name is used
@@ -162,7 +164,7 @@ impl Client {
     /// Submits workloads with one request. They must have uids, so that it can be repeated.
     pub async fn submit_list(
         &self,
-        workloads: &[WorkloadObject],
+        workloads: &[Entry],
         options: ListOptions,
     ) -> Result<Vec<SubmissionResult>, ClientError> {
         let items = serde_json::to_string(workloads).expect("a workload has only text keys");

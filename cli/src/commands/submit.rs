@@ -4,13 +4,14 @@
 
 mod send;
 
+use protocol::api::WorkloadObject;
 use protocol::ids::Uid;
 
 use super::inline::Inline;
 use super::wait;
 use crate::args::Global;
 use crate::exit::Failure;
-use crate::manifest;
+use crate::manifest::{self, Entry};
 use crate::render::Out;
 use crate::server::{PATIENCE_TO_CHANGE, connect};
 use send::OnRejection;
@@ -23,7 +24,7 @@ use send::OnRejection;
 The commands of a manifest run in its spec.workingDir. The default is the directory of the manifest (for standard input: the current \
 directory), and relative paths start there. It is sent as an absolute path, because the process runtime shares the submitter's files.
 
-Separate several workloads in one file with ---. Nothing is sent unless all of them are valid.
+A file may have Workloads, Jobs, RayJobs and SparkApplications, separated by ---, and the ConfigMaps and Services that they refer to. Nothing is sent unless all of them are valid.
 
 Examples:
   tidewater submit -f train.yaml --wait
@@ -54,16 +55,16 @@ pub struct Args {
 /// Runs the command.
 pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
     let mut workloads = match args.inline.workload(global)? {
-        Some(workload) => vec![workload],
+        Some(workload) => vec![with_known_models(workload, global).await?],
         None if args.file.is_empty() => {
             return Err(
                 Failure::input("nothing to submit: give a manifest with -f FILE, or --name NAME -- COMMAND").into()
             );
         }
-        None => manifest::read(&args.file, global.namespace.as_ref())?,
+        None => manifest::read(&args.file, global).await?,
     };
     let client = connect(global, PATIENCE_TO_CHANGE)?;
-    for workload in &mut workloads {
+    for Entry { workload, .. } in &mut workloads {
         workload.metadata.uid.get_or_insert_with(|| Uid(uuid::Uuid::now_v7().as_u128()));
     }
     let on_rejection = match (args.atomic, args.keep_going) {
@@ -71,9 +72,19 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
         (_, true) => OnRejection::KeepGoing,
         _ => OnRejection::Stop,
     };
-    let accepted = send::all(&client, &workloads, on_rejection, out).await?;
+    let accepted = send::all(&client, &mut workloads, on_rejection, out).await?;
     if args.wait || args.follow {
         return wait::until_ended(&client, &accepted, args.follow, out).await;
     }
     Ok(())
+}
+
+/// Checks the GPU models of the command line.
+async fn with_known_models(mut workload: WorkloadObject, global: &Global) -> Result<Entry, Failure> {
+    if workload.spec.names_unlisted_model()
+        && let Some(unknown) = workload.spec.resolve_models(&crate::models::of_fleet(global).await).first()
+    {
+        return Err(Failure::input(format!("--gpu: {}", unknown.problem)));
+    }
+    Ok(workload.into())
 }

@@ -130,12 +130,12 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
     let mut pools = read_pools(&args.pools)?;
     let client = connect(global, PATIENCE_TO_READ)?;
     sort_by_dependencies(&client, &mut pools).await?;
-    let edits = edits(args, pools, global)?;
+    let edits = edits(args, pools, global).await?;
     let changes = progress::with_spinner("simulating the schedule", client.whatif(&edits)).await?;
     out.object(&changes, || text(&changes, out))
 }
 
-fn edits(args: Args, pools: Vec<PoolConfig>, global: &Global) -> Result<Vec<Edit>, Failure> {
+async fn edits(args: Args, pools: Vec<PoolConfig>, global: &Global) -> Result<Vec<Edit>, Failure> {
     let mut edits: Vec<Edit> = vec![];
     edits.extend(args.add_cluster.into_iter().map(|(cluster, region)| Edit::AddCluster { cluster, region }));
     edits.extend(args.add_nodes.into_iter().map(|n| {
@@ -168,7 +168,7 @@ fn edits(args: Args, pools: Vec<PoolConfig>, global: &Global) -> Result<Vec<Edit
         edits.push(Edit::SetData { name, spec: Box::new(data.spec) });
     }
     edits.extend(args.delete_data.into_iter().map(|name| Edit::DeleteData { name }));
-    for workload in manifest::read(&args.file, global.namespace.as_ref())? {
+    for manifest::Entry { workload, .. } in manifest::read(&args.file, global).await? {
         let namespace = workload.metadata.namespace.unwrap_or_else(default_namespace);
         let key = WorkloadKey { namespace, name: workload.metadata.name };
         edits.push(Edit::Submit { key, spec: Box::new(workload.spec) });

@@ -114,7 +114,7 @@ pub async fn run(
 }
 
 async fn submit(client: &Client, file: &str) -> anyhow::Result<DemoWorkload> {
-    let objects = manifest::read(&[file.to_owned()], None)?;
+    let objects = manifest::read_offline(file)?;
     let [object] = &objects[..] else { bail!("{file} has {} workloads; the demo needs one", objects.len()) };
     let submitted = Instant::now();
     let (made, warnings) = client.submit(object).await?;

@@ -133,8 +133,11 @@ impl Federation {
             storage_limits,
         };
         let running = coordinator::run::start(config).await.with_context(|| format!("coordinator {id}"))?;
-        api::serve_beside(&running, api::Listeners { http, probes: None, allowed_hosts: vec![] })
-            .with_context(|| format!("coordinator {id}'s HTTP port"))?;
+        api::serve_beside(
+            &running,
+            api::Listeners { http, probes: None, allowed_hosts: vec![], default_requests: Default::default() },
+        )
+        .with_context(|| format!("coordinator {id}'s HTTP port"))?;
         if let Some(replica) = self.replicas.get_mut(&id) {
             replica.running = Some(running);
         }

@@ -4,12 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::config::ConfigObject;
+use manifest::{Object, Problem};
 use protocol::data::{DATA_KIND, DataObject};
 use protocol::pool::objects::{OWNERSHIP_KIND, OwnershipObject, POOL_KIND, PoolObject};
+use protocol::workload::SpecError;
 
-use super::locate::Tree;
-use super::source::{self, Document};
-use super::{Problem, explain, kind};
 use crate::exit::Failure;
 
 /// Identifies a pool or a rule by kind and name.
@@ -82,11 +81,11 @@ fn depth(dependencies: &[Id<'_>], new: &BTreeMap<Id<'_>, Vec<Id<'_>>>, limit: us
 /// Reads all pools and ownership rules of some files (`-` is standard input), or returns the
 /// problems of all files.
 pub fn read_pools(files: &[String]) -> Result<Vec<PoolConfig>, Failure> {
-    super::read_each(files, |document| {
-        let tree = parse(document, &[POOL_KIND, OWNERSHIP_KIND])?;
-        Ok(match tree.scalar("kind") {
-            Some(OWNERSHIP_KIND) => PoolConfig::Rule(Box::new(object(&tree, document)?)),
-            _ => PoolConfig::Pool(Box::new(object(&tree, document)?)),
+    super::read_each(files, |written| {
+        written.check_kind(&[POOL_KIND, OWNERSHIP_KIND])?;
+        Ok(match written.text("kind") {
+            Some(OWNERSHIP_KIND) => PoolConfig::Rule(Box::new(object(written)?)),
+            _ => PoolConfig::Pool(Box::new(object(written)?)),
         })
     })
 }
@@ -94,32 +93,20 @@ pub fn read_pools(files: &[String]) -> Result<Vec<PoolConfig>, Failure> {
 /// Reads all data locations of some files (`-` is standard input), or returns the problems of all
 /// files.
 pub fn read_data(files: &[String]) -> Result<Vec<DataObject>, Failure> {
-    super::read_each(files, |document| object(&parse(document, &[DATA_KIND])?, document))
+    super::read_each(files, |written| written.check_kind(&[DATA_KIND]).and_then(|()| object(written)))
 }
 
-fn parse(document: &Document, kinds: &[&str]) -> Result<Tree, Vec<Problem>> {
-    let tree = Tree::of(&document.text).map_err(|e| vec![explain::yaml(&e, None, document)])?;
-    kind(&tree, document, kinds)?;
-    Ok(tree)
-}
-
-fn object<T: ConfigObject>(tree: &Tree, document: &Document) -> Result<T, Vec<Problem>> {
-    let mut object: T = serde_saphyr::from_str_with_options(&document.text, source::options())
-        .map_err(|e| vec![explain::yaml(&e, Some(tree), document)])?;
-    let at = |field: &str| tree.find(field).map(|(line, column)| (line + document.first_line, column));
-    let found = T::problems(object.spec()).into_iter();
-    let mut problems: Vec<Problem> =
-        found.map(|p| Problem { at: at(&p.field), field: p.field, what: p.problem }).collect();
+fn object<T: ConfigObject>(written: &Object<'_>) -> Result<T, Vec<Problem>> {
+    let mut object: T = written.parse()?;
+    let mut errors = T::problems(object.spec());
     if object.metadata().namespace.is_some() {
-        let field = "metadata.namespace";
-        let what = format!("a {} has no namespace: leave it out", T::KIND);
-        problems.push(Problem { at: at(field), field: field.into(), what });
+        let problem = format!("a {} has no namespace: leave it out", T::KIND);
+        errors.push(SpecError { field: "metadata.namespace".into(), problem });
     }
     // Drops what only the server writes, so that the output of `-o yaml` can be applied again. The
     // version stays: an update must not overwrite changes that its author has not seen.
     let mut metadata = object.metadata().clone();
     (metadata.creation_timestamp, metadata.deletion_timestamp) = (None, None);
     object = T::new(metadata, object.spec().clone(), None);
-    problems.sort_by_key(|problem| problem.at);
-    if problems.is_empty() { Ok(object) } else { Err(problems) }
+    if errors.is_empty() { Ok(object) } else { Err(written.locate(errors)) }
 }

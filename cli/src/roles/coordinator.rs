@@ -59,6 +59,10 @@ pub struct Args {
     /// The maximum size for a single namespace
     #[arg(long, value_name = "SIZE", default_value = "512Mi")]
     pub max_stored_of_namespace: DataSize,
+    /// The requests of pods in submitted manifests that have none. A LimitRange of their namespace
+    /// takes precedence
+    #[arg(long, value_name = "cpu=N,memory=SIZE", default_value_t)]
+    pub default_requests: protocol::workload::DefaultRequests,
 }
 
 /// Runs the replica until it is stopped.
@@ -90,7 +94,8 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         },
     };
     let running = coordinator::run::start(config).await?;
-    let listeners = api::Listeners { http, probes, allowed_hosts: args.allowed_hosts };
+    let listeners =
+        api::Listeners { http, probes, allowed_hosts: args.allowed_hosts, default_requests: args.default_requests };
     let http = api::serve_beside(&running, listeners).with_context(|| format!("--http {}", args.http))?;
     print_line!("ready: http://{http}");
     ended.wait().await;

@@ -1,11 +1,12 @@
 //! Sends workloads, many of them in lists, and prints each as it is accepted.
 
 use protocol::api::{MAX_LIST_BYTES, MAX_LIST_ITEMS, SubmissionResult, WorkloadObject};
-use protocol::ids::WorkloadKey;
+use protocol::ids::{WorkloadKey, WorkloadName};
 
 use crate::args::Format;
 use crate::client::{Client, ClientError, ListOptions, default_namespace};
 use crate::exit::Failure;
+use crate::manifest::{Digests, Entry};
 use crate::render::{Out, progress};
 
 /// The fewest workloads that are worth a list.
@@ -36,11 +37,19 @@ struct Sender<'a> {
 /// Sends all workloads, and returns their names. Fails if any is rejected.
 pub async fn all(
     client: &Client,
-    workloads: &[WorkloadObject],
+    workloads: &mut [Entry],
     on_rejection: OnRejection,
     out: &Out,
 ) -> anyhow::Result<Vec<WorkloadKey>> {
-    let total = workloads.len();
+    // With `KeepGoing`, the workload that brings a content may be rejected, and others still need it.
+    if on_rejection != OnRejection::KeepGoing {
+        let mut digests = Digests::default();
+        for Entry { workload, .. } in &mut *workloads {
+            let namespace = workload.metadata.namespace.clone().unwrap_or_else(default_namespace);
+            digests.send_once(&namespace, &mut workload.spec.objects, |_| false);
+        }
+    }
+    let (workloads, total) = (&*workloads, workloads.len());
     let mut sender = Sender { client, out, on_rejection, total, accepted: vec![], first_rejection: None };
     if on_rejection == OnRejection::SubmitNothing && total > 1 {
         if total > MAX_LIST_ITEMS || fitting(workloads, MAX_LIST_BYTES) < total {
@@ -62,7 +71,7 @@ pub async fn all(
 }
 
 /// Returns how many of the first workloads fit into this many bytes of JSON.
-fn fitting(workloads: &[WorkloadObject], bytes: usize) -> usize {
+fn fitting(workloads: &[Entry], bytes: usize) -> usize {
     let sizes = workloads.iter().map(|workload| serde_json::to_vec(workload).map_or(0, |json| json.len() + 1));
     sizes.scan(bytes, |left, size| left.checked_sub(size).map(|rest| *left = rest)).count()
 }
@@ -73,48 +82,58 @@ fn is_rejection(error: &ClientError) -> bool {
 }
 
 impl Sender<'_> {
-    async fn send(&mut self, workloads: &[WorkloadObject]) -> anyhow::Result<()> {
+    async fn send(&mut self, workloads: &[Entry]) -> anyhow::Result<()> {
         if workloads.len() >= SHORTEST_LIST {
             match self.request_list(workloads).await {
                 Ok(results) => return self.take_results(workloads, results),
                 // Single requests get as far as the rejected workload, and work with servers that know no lists.
                 Err(error) if is_rejection(&error) => {}
                 Err(error) => {
-                    let what = format!("{} workloads from {} on", workloads.len(), workloads[0].metadata.name);
+                    let what = format!("{} workloads from {} on", workloads.len(), workloads[0].workload.metadata.name);
                     return Err(self.failure(error, &what));
                 }
             }
         }
-        for workload in workloads {
-            match progress::with_spinner("waiting for the server", self.client.submit(workload)).await {
-                Ok((workload, warnings)) => self.accept(&workload, &warnings)?,
-                Err(error) => self.reject(workload, error)?,
+        for entry in workloads {
+            match progress::with_spinner("waiting for the server", self.client.submit(entry)).await {
+                Ok((workload, warnings)) => self.accept(entry, &workload, &workload.metadata.name, &warnings)?,
+                Err(error) => self.reject(&entry.workload, error)?,
             }
         }
         Ok(())
     }
 
-    async fn request_list(&self, workloads: &[WorkloadObject]) -> Result<Vec<SubmissionResult>, ClientError> {
+    async fn request_list(&self, workloads: &[Entry]) -> Result<Vec<SubmissionResult>, ClientError> {
         let options =
             ListOptions { atomic: self.on_rejection != OnRejection::KeepGoing, objects: !self.out.for_people() };
         progress::with_spinner("waiting for the server", self.client.submit_list(workloads, options)).await
     }
 
-    fn take_results(&mut self, workloads: &[WorkloadObject], results: Vec<SubmissionResult>) -> anyhow::Result<()> {
+    fn take_results(&mut self, workloads: &[Entry], results: Vec<SubmissionResult>) -> anyhow::Result<()> {
         anyhow::ensure!(
             results.len() == workloads.len(),
             "the server sent {} results for {} workloads",
             results.len(),
             workloads.len()
         );
-        workloads.iter().zip(results).try_for_each(|(workload, result)| match result.error {
-            None => self.accept(result.object.as_deref().unwrap_or(workload), &result.warnings),
-            Some(status) => self.reject(workload, ClientError::Refused { status, retried: false }),
+        workloads.iter().zip(results).try_for_each(|(entry, result)| match result.error {
+            None => {
+                self.accept(entry, result.object.as_deref().unwrap_or(&entry.workload), &result.name, &result.warnings)
+            }
+            Some(status) => self.reject(&entry.workload, ClientError::Refused { status, retried: false }),
         })
     }
 
-    fn accept(&mut self, workload: &WorkloadObject, warnings: &[String]) -> anyhow::Result<()> {
-        let (out, name) = (self.out, workload.metadata.name.clone());
+    /// Prints an accepted workload. `name` is the one that the server gave it.
+    fn accept(
+        &mut self,
+        entry: &Entry,
+        workload: &WorkloadObject,
+        name: &WorkloadName,
+        warnings: &[String],
+    ) -> anyhow::Result<()> {
+        let (out, name) = (self.out, name.clone());
+        entry.warnings.iter().for_each(|warning| out.warn(warning));
         warnings.iter().for_each(|warning| out.warn(&format!("{name}: {warning}")));
         if out.format == Format::Yaml && !self.accepted.is_empty() {
             out.print("---\n")?;

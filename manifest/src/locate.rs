@@ -27,7 +27,7 @@ fn position(location: Location) -> Position {
 impl Tree {
     /// Parses a document.
     pub fn of(text: &str) -> Result<Self, serde_saphyr::Error> {
-        serde_saphyr::from_str_with_options(text, super::source::options()).map(Tree)
+        serde_saphyr::from_str_with_options(text, crate::source::options()).map(Tree)
     }
 
     /// Returns the position of the first field.
@@ -52,6 +52,13 @@ impl Tree {
             Node::Scalar(text) => Some(text),
             _ => None,
         }
+    }
+
+    /// Returns true if a top-level mapping has this field.
+    pub fn has(&self, mapping: &str, field: &str) -> bool {
+        let Node::Map(fields) = &self.0.value else { return false };
+        let inner = fields.iter().find(|(key, _)| key.value == mapping).map(|(_, inner)| &inner.value);
+        matches!(inner, Some(Node::Map(inner)) if inner.iter().any(|(key, _)| key.value == field))
     }
 
     /// Returns the positions of the entries of a top-level list.
@@ -107,21 +114,6 @@ impl Tree {
             }
         });
         best.map(|(_, path)| path).unwrap_or_default()
-    }
-
-    /// Returns the paths, positions and texts of all fields with this name, including entries of
-    /// lists.
-    pub fn texts_of(&self, name: &str) -> Vec<(String, Position, String)> {
-        let mut found = vec![];
-        walk_nodes(&self.0, "", &mut |path, node| {
-            let field = path.rsplit('.').next().unwrap_or(path);
-            if let Node::Scalar(text) = &node.value
-                && (field == name || field.strip_prefix(name).is_some_and(|rest| rest.starts_with('[')))
-            {
-                found.push((path.to_owned(), position(node.referenced), text.clone()));
-            }
-        });
-        found
     }
 }
 

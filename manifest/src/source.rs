@@ -1,23 +1,29 @@
-//! Reading manifests from files and standard input, and splitting them into documents.
+//! Splits files into documents, and parses them as YAML.
 
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use protocol::workload::{Companion, NativeManifest, WorkloadSpec};
+use serde_json::Value;
 use serde_saphyr::Options;
 
-use super::list;
+use crate::list;
+use crate::locate::Position;
+use crate::problem::Problem;
 
 /// The maximum size of a file in bytes, which is also the server's limit for a list.
-const MAX_BYTES: u64 = protocol::api::MAX_LIST_BYTES as u64;
+pub const MAX_BYTES: usize = protocol::api::MAX_LIST_BYTES;
 
 /// A file with manifests.
+#[derive(Debug)]
 pub struct Source {
     /// The name of the file in messages.
     pub name: String,
-    /// The directory to which paths in the manifests are relative.
-    pub directory: PathBuf,
+    /// The directory to which paths in the manifests are relative, if the reader has one.
+    pub directory: Option<PathBuf>,
     /// The objects of the file.
     pub documents: Vec<Document>,
+    /// True if it has a list, even with a single object.
+    pub has_list: bool,
 }
 
 /// A document of a file, or an object of a list in it.
@@ -31,6 +37,13 @@ pub struct Document {
     pub first_column: u64,
 }
 
+impl Document {
+    /// Converts a position in the document to one in its file.
+    pub(crate) fn in_file(&self, (line, column): Position) -> Position {
+        (line + self.first_line, if line == 1 { column + self.first_column } else { column })
+    }
+}
+
 /// Returns the options of the YAML parser: duplicate keys are errors, and aliases must not expand a
 /// small document to a huge one.
 pub fn options() -> Options {
@@ -38,53 +51,63 @@ pub fn options() -> Options {
     options.with_snippet = false;
     if let Some(budget) = &mut options.budget {
         // The parser's own limits are too low for long lists.
-        (budget.max_nodes, budget.max_events) = (MAX_BYTES as usize / 4, MAX_BYTES as usize);
+        (budget.max_nodes, budget.max_events) = (MAX_BYTES / 4, MAX_BYTES);
     }
     options.alias_limits.max_total_replayed_events = 100_000;
     options
 }
 
-/// Returns the options for Kubernetes objects. Kubernetes reads YAML 1.1, where `defaultMode: 0644`
-/// is an octal number.
-pub fn kubernetes_options() -> Options {
+/// Returns the options for YAML that other programs will read, which allow duplicate keys.
+pub fn lenient_options() -> Options {
     let mut options = options();
-    options.legacy_octal_numbers = true;
+    options.duplicate_keys = serde_saphyr::DuplicateKeyPolicy::LastWins;
     options
 }
 
-impl Source {
-    /// Reads a file, or standard input for `-`. Returns errors as a single line.
-    pub fn read(file: &str) -> Result<Self, String> {
-        let here = || std::env::current_dir().map_err(|e| format!("can't determine the current directory: {e}"));
-        if file == "-" {
-            return Self::take("standard input", here()?, std::io::stdin().lock());
-        }
-        let path = Path::new(file);
-        let cant = |e: std::io::Error| match e.kind() {
-            std::io::ErrorKind::NotFound => format!("{file}: no such file"),
-            std::io::ErrorKind::PermissionDenied => format!("{file}: permission denied"),
-            _ => format!("{file}: can't read it: {e}"),
-        };
-        let opened = std::fs::File::open(path).map_err(cant)?;
-        if opened.metadata().map_err(cant)?.is_dir() {
-            return Err(format!("{file}: it is a directory: name its files, each with -f"));
-        }
-        let directory = here()?.join(path).parent().map(Path::to_path_buf).unwrap_or_default();
-        Self::take(file, directory, opened)
-    }
+/// Parses a document as Kubernetes does. It reads YAML 1.1, where `defaultMode: 0644` is an octal
+/// number.
+pub fn kubernetes_value(text: &str) -> Result<Value, serde_saphyr::Error> {
+    let mut options = options();
+    options.legacy_octal_numbers = true;
+    serde_saphyr::from_str_with_options(text, options)
+}
 
-    fn take(name: &str, directory: PathBuf, from: impl Read) -> Result<Self, String> {
-        let mut bytes = Vec::new();
-        from.take(MAX_BYTES + 1).read_to_end(&mut bytes).map_err(|e| format!("{name}: can't read it: {e}"))?;
-        if bytes.len() as u64 > MAX_BYTES {
-            return Err(format!("{name}: it is larger than {} MiB: split it into several files", MAX_BYTES >> 20));
+/// Reads the Kubernetes objects within workloads again, by Kubernetes' rules for YAML. `text` is
+/// the workload or the list from which `specs` were read.
+pub fn reread_kubernetes_parts<'s>(text: &str, specs: impl IntoIterator<Item = &'s mut WorkloadSpec>) {
+    let mut parsed = None;
+    for (index, spec) in specs.into_iter().enumerate().filter(|(_, spec)| spec.manifest.is_some()) {
+        let Ok(document) = parsed.get_or_insert_with(|| kubernetes_value(text)) else { return };
+        let written = &document["items"].get(index).unwrap_or(document)["spec"];
+        spec.manifest = Some(NativeManifest::new(&written["manifest"]));
+        for (object, written) in spec.objects.iter_mut().zip(written["objects"].as_array().into_iter().flatten()) {
+            if let Ok(read) = Companion::new(written) {
+                *object = read;
+            }
         }
-        let text = protocol::text::decode(bytes).map_err(|e| format!("{name}:{}: {e}", e.line))?;
-        let documents: Vec<Document> = documents(&text).into_iter().flat_map(list::items).collect();
-        if documents.is_empty() {
-            return Err(format!("{name}: it is empty: expected at least one object"));
+    }
+}
+
+impl Source {
+    /// Splits the content of a file into its objects.
+    pub fn new(name: &str, directory: Option<PathBuf>, bytes: Vec<u8>) -> Result<Self, Problem> {
+        let problem = |what: String| Problem::of_file(name, what);
+        if bytes.len() > MAX_BYTES {
+            return Err(problem(format!("it is larger than {} MiB: split it into several files", MAX_BYTES >> 20)));
         }
-        Ok(Self { name: name.into(), directory, documents })
+        let text = protocol::text::decode(bytes)
+            .map_err(|e| Problem { at: Some((e.line as u64, 0)), ..problem(e.to_string()) })?;
+        let mut source = Self { name: name.into(), directory, documents: vec![], has_list: false };
+        for document in documents(&text) {
+            let length = document.text.len();
+            let items = list::items(document);
+            source.has_list |= items.first().is_none_or(|first| first.text.len() != length);
+            source.documents.extend(items);
+        }
+        if source.documents.is_empty() {
+            return Err(problem("it is empty: expected at least one object".into()));
+        }
+        Ok(source)
     }
 }
 

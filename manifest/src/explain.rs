@@ -1,12 +1,10 @@
 //! Translation of the YAML parser's errors into messages for authors of manifests, with the field
 //! and an expected value.
 
-use protocol::sku::Sku;
 use serde_saphyr::Error;
 
-use super::Problem;
-use super::locate::{Position, Tree};
-use super::source::Document;
+use crate::locate::{Position, Tree};
+use crate::source::Document;
 
 /// Descriptions of the fields that are often missing.
 const EXPECTED: &[(&str, &str)] = &[
@@ -25,9 +23,9 @@ const EXPECTED: &[(&str, &str)] = &[
     ("spec", "one of ray, spark, batch and manifest, and what it needs"),
 ];
 
-/// Converts an error of the parser. `tree` has the positions of the fields; it is `None` if the
-/// document could not be parsed at all.
-pub fn yaml(error: &Error, tree: Option<&Tree>, document: &Document) -> Problem {
+/// Returns the position, the field and the message for an error of the parser. `tree` has the
+/// positions of the fields; it is `None` if the document could not be parsed at all.
+pub fn yaml(error: &Error, tree: Option<&Tree>, document: &Document) -> (Option<Position>, String, String) {
     let error = error.without_snippet();
     let position = error.location().map(|l| (l.line(), l.column())).filter(|(line, _)| *line > 0);
     let mut at = position;
@@ -48,19 +46,13 @@ pub fn yaml(error: &Error, tree: Option<&Tree>, document: &Document) -> Problem 
             (key.clone().unwrap_or_default(), "it is written twice: keep one of them".to_owned())
         }
         _ if tree.is_none() => (String::new(), syntax(error, position, document)),
-        _ => match unknown_sku(error, tree) {
-            Some((path, position, what)) => {
-                at = Some(position);
-                (path, what)
-            }
-            None => {
-                let path = tree.zip(position).map(|(tree, position)| tree.field_at(position)).unwrap_or_default();
-                let what = nothing(error, &path).unwrap_or_else(|| value(error));
-                (path, what)
-            }
-        },
+        _ => {
+            let path = tree.zip(position).map(|(tree, position)| tree.field_at(position)).unwrap_or_default();
+            let what = nothing(error, &path).unwrap_or_else(|| value(error));
+            (path, what)
+        }
     };
-    Problem { at: at.map(|(line, column)| (line + document.first_line, column)), field, what }
+    (at, field, what)
 }
 
 /// Returns the path and position of an unknown field: of all fields with that name the one closest
@@ -82,19 +74,6 @@ fn unknown(field: &str, expected: &[&str]) -> String {
         .filter(|(distance, known)| *distance <= 1 + known.len() / 4)
         .map(|(_, known)| format!(": did you mean {known}?"));
     format!("unknown field{} (known here: {})", nearest.unwrap_or_default(), expected.join(", "))
-}
-
-/// Finds the position of an unknown GPU model. The parser only knows the end of the list, because
-/// models are checked after the whole list was read.
-fn unknown_sku(error: &Error, tree: Option<&Tree>) -> Option<(String, Position, String)> {
-    let Error::Message { msg, .. } = error else { return None };
-    if !msg.starts_with("unknown GPU model") {
-        return None;
-    }
-    tree?.texts_of("gpu").into_iter().find_map(|(path, position, text)| {
-        let unknown = Sku::parse(&text).err()?;
-        (unknown.to_string() == *msg).then(|| (path, position, unknown.to_string()))
-    })
 }
 
 /// Returns a message if the error is that a field has no value.
@@ -126,14 +105,14 @@ fn value(error: &Error) -> String {
 }
 
 /// Translates the names of Rust and YAML types into plain terms.
-fn plain(expected: &str) -> String {
+pub fn plain(expected: &str) -> String {
     match expected {
         "a sequence" | "sequence start" | "sequence" => "a list".into(),
         "mapping start" | "a map" | "mapping" => "a mapping (fields, each with a value)".into(),
         "string scalar" | "a string" | "string" | "scalar" => "text".into(),
         "i32" | "i64" => "a whole number".into(),
         "u32" | "u64" | "u16" => "a whole number, 0 or more".into(),
-        "bool" => "true or false".into(),
+        "bool" | "a boolean" => "true or false".into(),
         other if other.starts_with("struct ") => "a mapping (fields, each with a value)".into(),
         other => other.into(),
     }
@@ -144,6 +123,9 @@ fn syntax(error: &Error, position: Option<Position>, document: &Document) -> Str
     let indent = |line: &str| line.chars().take_while(|c| c.is_whitespace()).any(|c| c == '\t');
     if line.is_some_and(indent) {
         return "it is indented with a tab: YAML needs spaces".into();
+    }
+    if line.is_some_and(|line| line.contains("{{") || line.contains("{%")) {
+        return "this is a template, not YAML: fill it in first, for example with `helm template`".into();
     }
     match error {
         Error::ExternalMessage { msg, .. } => format!("this is not YAML: {}", first_line(msg)),

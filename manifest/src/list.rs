@@ -1,8 +1,8 @@
 //! Lists of objects, as `get -o yaml` prints them. Each object becomes a document that keeps its
 //! lines and columns, so that other code does not have to handle lists.
 
-use super::locate::{Position, Tree};
-use super::source::Document;
+use crate::locate::{Position, Tree};
+use crate::source::Document;
 
 /// The most spaces before an object in brackets.
 const MAX_FLOW_INDENT: usize = 200;

@@ -1,0 +1,206 @@
+//! Checks of new submissions: what every API server would reject, and what would fail in the same
+//! way in every cluster.
+//!
+//! Replicas don't repeat them when they apply the log, so they may become stricter between releases.
+
+mod pod;
+mod schema;
+
+use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::core::v1::{ConfigMap, Service};
+use protocol::kubernetes::{is_label_key, is_label_value};
+use protocol::workload::{SparkSpec, SpecError, WorkloadSpec, field_path, memory_beside_heap, pod_templates};
+use serde_json::{Value, json};
+
+/// The annotation of a manifest that turns these checks off with `"false"`, for example for a field
+/// that is newer than this release.
+pub const VALIDATE_ANNOTATION: &str = "tidewater.dev/validate";
+/// The path of a manifest in a workload.
+const MANIFEST: &str = "spec.manifest";
+/// The least memory of an executor: Spark's smallest heap and overhead, in MiB.
+const MIN_EXECUTOR_MIB: u64 = 450 + 384;
+/// Properties that `spec.spark` sets from its own fields.
+const SIZE_PROPERTIES: [&str; 7] = [
+    "spark.driver.cores",
+    "spark.driver.memory",
+    "spark.executor.cores",
+    "spark.executor.instances",
+    "spark.executor.memory",
+    "spark.executor.resource.gpu.amount",
+    "spark.dynamicAllocation.enabled",
+];
+
+/// The errors that were found so far.
+#[derive(Default)]
+struct Errors(Vec<SpecError>);
+
+impl Errors {
+    fn add(&mut self, field: impl Into<String>, problem: impl Into<String>) {
+        let field = field.into().trim_start_matches('.').to_owned();
+        self.0.push(SpecError { field, problem: problem.into() });
+    }
+
+    /// Checks labels, or a selector of labels.
+    fn labels(&mut self, path: &str, labels: &Value) {
+        for (key, value) in labels.as_object().into_iter().flatten() {
+            let problem = match value.as_str() {
+                _ if !is_label_key(key) => "the name is invalid: write up to 63 of a-z, A-Z, 0-9, '-', '_' and '.'",
+                Some(text) if !is_label_value(text) => {
+                    "write up to 63 of a-z, A-Z, 0-9, '-', '_' and '.', with a letter or digit at both ends"
+                }
+                _ => continue,
+            };
+            self.add(format!("{path}[{key:?}]"), problem);
+        }
+    }
+
+    /// Checks that all values of a map are text.
+    fn texts(&mut self, path: &str, map: &Value) {
+        let entries = map.as_object().into_iter().flatten();
+        for (key, _) in entries.filter(|(_, value)| !value.is_string() && !value.is_null()) {
+            self.add(format!("{path}[{key:?}]"), schema::NOT_TEXT);
+        }
+    }
+
+    fn metadata(&mut self, path: &str, metadata: &Value) {
+        self.labels(&format!("{path}.labels"), &metadata["labels"]);
+        self.texts(&format!("{path}.labels"), &metadata["labels"]);
+        self.texts(&format!("{path}.annotations"), &metadata["annotations"]);
+    }
+}
+
+/// Returns the errors of a specification that [`WorkloadSpec::problems`] accepts.
+pub fn problems(spec: &WorkloadSpec) -> Vec<SpecError> {
+    let mut errors = Errors::default();
+    if let Some(spark) = &spec.spark {
+        check_spark(spark, &mut errors);
+    }
+    let Some(manifest) = spec.manifest.as_ref().map(|manifest| manifest.object()).filter(is_checked) else {
+        return errors.0;
+    };
+    check_types(&manifest, &mut errors);
+    // Values of the wrong type would only cause misleading errors below.
+    if errors.0.is_empty() {
+        check_values(&manifest, &mut errors);
+    }
+    for (index, object) in spec.objects.iter().enumerate() {
+        for error in object.object().iter().flat_map(companion_problems) {
+            errors.add(format!("spec.objects[{index}].{}", error.field), error.problem);
+        }
+    }
+    errors.0
+}
+
+/// Returns warnings about fields of a specification that have no effect.
+pub fn warnings(spec: &WorkloadSpec) -> Vec<SpecError> {
+    let conf = spec.spark.iter().flat_map(|spark| &spark.conf);
+    let ignored = conf.filter(|(name, value)| SIZE_PROPERTIES.contains(&name.as_str()) && *value != "false");
+    let warning = |(name, _)| SpecError {
+        field: format!("spec.spark.conf[{name:?}]"),
+        problem: "only spec.spark.driver and spec.spark.executors decide what is reserved: set it there".into(),
+    };
+    ignored.map(warning).collect()
+}
+
+/// Returns the errors of a ConfigMap or Service.
+pub(crate) fn companion_problems(object: &Value) -> Vec<SpecError> {
+    let mut errors = Errors::default();
+    match object["kind"].as_str() {
+        _ if !is_checked(object) => {}
+        Some("ConfigMap") => schema::check::<ConfigMap>(object, "", "", true, &mut errors),
+        _ => schema::check::<Service>(object, "", "", true, &mut errors),
+    }
+    errors.0
+}
+
+fn is_checked(object: &Value) -> bool {
+    object["metadata"]["annotations"][VALIDATE_ANNOTATION] != "false"
+}
+
+fn check_types(manifest: &Value, errors: &mut Errors) {
+    let (spec, path) = (&manifest["spec"], |pointer: &str| field_path(MANIFEST, pointer));
+    if manifest["kind"] == "Job" {
+        // An exported Job has a status and metadata of its server, which may be newer. They are dropped.
+        return schema::check::<Job>(&json!({"spec": spec}), "", MANIFEST, true, errors);
+    }
+    for pointer in pod_templates(manifest) {
+        let job = json!({"spec": {"template": manifest.pointer(&pointer)}});
+        // The Spark operator drops unknown fields of templates.
+        schema::check::<Job>(&job, "spec.template", &path(&pointer), manifest["kind"] == "RayJob", errors);
+    }
+    let cluster = &spec["rayClusterSpec"];
+    errors
+        .texts(&path("/spec/rayClusterSpec/headGroupSpec/rayStartParams"), &cluster["headGroupSpec"]["rayStartParams"]);
+    for (index, group) in cluster["workerGroupSpecs"].as_array().into_iter().flatten().enumerate() {
+        let pointer = format!("/spec/rayClusterSpec/workerGroupSpecs/{index}/rayStartParams");
+        errors.texts(&path(&pointer), &group["rayStartParams"]);
+    }
+    for name in ["sparkConf", "hadoopConf", "nodeSelector", "metadata"] {
+        errors.texts(&path(&format!("/spec/{name}")), &spec[name]);
+    }
+    for role in ["driver", "executor"] {
+        let (part, at) = (&spec[role], path(&format!("/spec/{role}")));
+        errors.metadata(&at, part);
+        errors.texts(&format!("{at}.nodeSelector"), &part["nodeSelector"]);
+        let container = json!({"env": part["env"], "envFrom": part["envFrom"], "volumeMounts": part["volumeMounts"]});
+        let job = json!({"spec": {"template": {"spec": {"containers": [container]}}}});
+        schema::check::<Job>(&job, "spec.template.spec.containers[0]", &at, true, errors);
+    }
+    for (index, _) in spec["arguments"].as_array().into_iter().flatten().enumerate().filter(|(_, a)| !a.is_string()) {
+        errors.add(path(&format!("/spec/arguments/{index}")), schema::NOT_TEXT);
+    }
+}
+
+fn check_values(manifest: &Value, errors: &mut Errors) {
+    let (spec, path) = (&manifest["spec"], |pointer: &str| field_path(MANIFEST, pointer));
+    errors.metadata(&path("/metadata"), &manifest["metadata"]);
+    for pointer in pod_templates(manifest) {
+        // Spark fills in the image, and adds volumes.
+        let is_complete = manifest["kind"] != "SparkApplication";
+        pod::check(manifest.pointer(&pointer).unwrap_or(&Value::Null), &path(&pointer), is_complete, errors);
+    }
+    if let Some(text) = spec["runtimeEnvYAML"].as_str().filter(|text| !text.trim().is_empty()) {
+        let problem = match serde_saphyr::from_str_with_options(text, crate::source::lenient_options()) {
+            Ok(Value::Object(_) | Value::Null) => None,
+            Ok(_) => Some("it is not a mapping: write fields such as pip and env_vars".to_owned()),
+            Err(e) => Some(format!("it is not YAML: {}", e.to_string().lines().next().unwrap_or_default())),
+        };
+        problem.into_iter().for_each(|problem| errors.add(path("/spec/runtimeEnvYAML"), problem));
+    }
+    if manifest["kind"] == "Job" {
+        check_job(spec, errors);
+    }
+}
+
+fn check_job(spec: &Value, errors: &mut Errors) {
+    let path = |name: &str| format!("{MANIFEST}.spec.{name}");
+    let is_indexed = spec["completionMode"] == "Indexed";
+    if spec["completionMode"].is_string() && !is_indexed && spec["completionMode"] != "NonIndexed" {
+        errors.add(path("completionMode"), "write Indexed or NonIndexed");
+    }
+    // Both default to 1 only if both are missing.
+    if is_indexed && spec["completions"].is_null() && !spec["parallelism"].is_null() {
+        errors.add(path("completions"), "it is missing: an Indexed Job needs the number of its indexes");
+    }
+    for name in
+        ["backoffLimitPerIndex", "successPolicy"].into_iter().filter(|name| !is_indexed && !spec[name].is_null())
+    {
+        errors.add(path(name), "it needs indexes: set completionMode: Indexed, or leave it out");
+    }
+    for name in ["activeDeadlineSeconds", "backoffLimit", "ttlSecondsAfterFinished"] {
+        if spec[name].as_i64().is_some_and(|number| number < 0) {
+            errors.add(path(name), "it is negative: write 0 or more");
+        }
+    }
+}
+
+fn check_spark(spark: &SparkSpec, errors: &mut Errors) {
+    let beside = memory_beside_heap(&spark.conf, spark.main.ends_with(".py"));
+    if beside > 0 && spark.executors.memory.0 < beside.saturating_add(MIN_EXECUTOR_MIB) {
+        let problem = format!(
+            "it includes {beside} MiB of Python and off-heap memory from spec.spark.conf, and the JVM needs \
+             {MIN_EXECUTOR_MIB} MiB more: raise it, or lower those properties"
+        );
+        errors.add("spec.spark.executors.memory", problem);
+    }
+}

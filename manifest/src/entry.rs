@@ -1,0 +1,63 @@
+//! Workloads as they were read, and names that are generated for them.
+
+use protocol::api::WorkloadObject;
+use protocol::ids::{BadName, Uid, WorkloadName};
+use ring::digest::{SHA256, digest};
+use serde::{Serialize, Serializer};
+use serde_json::json;
+
+/// The letters of a generated name. Without vowels, as in Kubernetes, they form no words.
+const LETTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
+/// The number of letters that are generated.
+const SUFFIX: usize = 5;
+/// The longest prefix that is used. A longer one is cut, as in Kubernetes.
+const MAX_PREFIX: usize = 63 - SUFFIX;
+
+/// A workload that was read.
+#[derive(Debug, Clone)]
+pub struct Entry {
+    /// The workload. If its name is generated, the server chooses the final one.
+    pub workload: WorkloadObject,
+    /// The start of its name, if that is generated.
+    pub prefix: Option<NamePrefix>,
+    /// What its author should know about the other objects of its files.
+    pub warnings: Vec<String>,
+}
+
+impl From<WorkloadObject> for Entry {
+    fn from(workload: WorkloadObject) -> Self {
+        Self { workload, prefix: None, warnings: vec![] }
+    }
+}
+
+impl Serialize for Entry {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Some(prefix) = &self.prefix else { return self.workload.serialize(serializer) };
+        let mut object = serde_json::to_value(&self.workload).map_err(serde::ser::Error::custom)?;
+        let metadata = &self.workload.metadata;
+        object["metadata"] = json!({"generateName": prefix.0, "namespace": metadata.namespace, "uid": metadata.uid});
+        object.serialize(serializer)
+    }
+}
+
+/// A valid `metadata.generateName`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NamePrefix(String);
+
+impl NamePrefix {
+    /// Checks that names can begin with this text.
+    pub(crate) fn new(text: &str) -> Result<Self, BadName> {
+        let prefix: String = text.chars().take(MAX_PREFIX).collect();
+        WorkloadName::new(format!("{prefix}{}", "x".repeat(SUFFIX)))?;
+        Ok(Self(prefix))
+    }
+
+    /// Returns a name for a workload. `round` counts the names that were taken. A repeated
+    /// submission has the same uid, and so leads to the same names.
+    pub fn name(&self, uid: Uid, round: u32) -> WorkloadName {
+        let hash = digest(&SHA256, &[&uid.0.to_be_bytes()[..], &round.to_be_bytes()].concat());
+        let letters =
+            hash.as_ref()[..SUFFIX].iter().map(|byte| char::from(LETTERS[usize::from(*byte) % LETTERS.len()]));
+        WorkloadName::new(self.0.chars().chain(letters).collect::<String>()).expect("the prefix was checked")
+    }
+}

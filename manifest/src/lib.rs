@@ -1,0 +1,24 @@
+//! Reads the files that people submit: Tidewater's own objects, and Kubernetes manifests as they
+//! are written for `kubectl create -f`. The CLI and the API share it, so both accept the same input.
+//! All files are checked before anything is submitted. Errors name file, line and field.
+
+mod check;
+mod digests;
+mod entry;
+mod explain;
+mod list;
+mod locate;
+mod object;
+mod others;
+mod problem;
+mod source;
+mod workloads;
+
+pub use check::{VALIDATE_ANNOTATION, problems, warnings};
+pub use digests::Digests;
+pub use entry::{Entry, NamePrefix};
+pub use object::Object;
+pub use others::{ADVICE, OTHER_ADVICE};
+pub use problem::{Problem, first_of};
+pub use source::{Document, MAX_BYTES, Source, make_absolute, reread_kubernetes_parts};
+pub use workloads::{Context, read_workloads};

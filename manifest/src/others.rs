@@ -1,0 +1,165 @@
+//! The objects of a file that are no jobs. ConfigMaps and Services go with the jobs that refer to
+//! them. For all others, the author is told what to do.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use protocol::ids::Namespace;
+use protocol::workload::{Companion, CompanionKind, SpecError, pod_templates, visit_config_maps};
+use serde_json::Value;
+
+use crate::check;
+use crate::entry::Entry;
+use crate::object::Object;
+use crate::problem::{Problem, SHOWN};
+
+/// Kinds that are not submitted, and what to do about them.
+pub const ADVICE: [(&[&str], &str); 6] = [
+    (
+        &["Secret"],
+        "Tidewater stores no Secrets: create it in each cluster that may run the job, with `kubectl create secret` or \
+         `kubectl apply`. The job runs where it exists",
+    ),
+    (&["Namespace"], "agents create the job's namespace themselves: ask the platform team if it needs labels"),
+    (
+        &["LocalQueue", "ClusterQueue", "ResourceFlavor", "WorkloadPriorityClass", "Workload", "Queue", "PodGroup"],
+        "Tidewater queues the job itself: use a resource pool (`tidewater pool apply`) and a priority instead",
+    ),
+    (
+        &["PersistentVolumeClaim", "PersistentVolume", "StorageClass"],
+        "storage outlives jobs: create it with `kubectl apply` in each cluster that may run the job",
+    ),
+    (
+        &["ServiceAccount", "Role", "RoleBinding", "ClusterRole", "ClusterRoleBinding"],
+        "only a cluster's administrators grant rights: have it created in each cluster that may run the job",
+    ),
+    (
+        &["JobSet", "CronJob", "Pod", "RayCluster", "RayService", "ScheduledSparkApplication", "PyTorchJob", "MPIJob"],
+        "Tidewater runs a Workload, Job, RayJob or SparkApplication: write it as one of them",
+    ),
+];
+/// What to do about any other kind.
+pub const OTHER_ADVICE: &str =
+    "if the job needs it, create it with `kubectl apply` in each cluster that may run the job";
+/// The labels that Kubernetes gives to the pods of a Job, with its name.
+const JOB_NAME: [&str; 2] = ["job-name", "batch.kubernetes.io/job-name"];
+
+type Labels = BTreeMap<String, String>;
+
+struct Other {
+    /// The warning for it, if no job takes it.
+    warning: Problem,
+    companion: Option<Companion>,
+    selector: Labels,
+    is_used: bool,
+}
+
+/// The other objects of all files.
+#[derive(Default)]
+pub(crate) struct Others {
+    all: Vec<Other>,
+    by_name: BTreeMap<(String, CompanionKind, String), usize>,
+    /// Services by namespace and one label of their selector.
+    by_label: BTreeMap<(String, String, String), Vec<usize>>,
+    /// The error if there is no job at all.
+    without_job: Option<Problem>,
+}
+
+impl Others {
+    pub(crate) fn add(&mut self, object: &Object<'_>, default: &Namespace) -> Result<(), Vec<Problem>> {
+        let (kind, value) = (object.text("kind").unwrap_or_default(), object.kubernetes()?);
+        if self.without_job.is_none() || ADVICE[5].0.contains(&kind) {
+            let problem = format!("it is {kind:?}, and no other object is a job. {}", ADVICE[5].1);
+            self.without_job = object.locate([SpecError { field: "kind".into(), problem }]).pop();
+        }
+        let is_companion = matches!(kind, "ConfigMap" | "Service") && value["apiVersion"] == "v1";
+        let (companion, advice) = match is_companion.then(|| Companion::new(&value)) {
+            Some(Ok(companion)) => (Some(companion), format!("no job refers to it; {OTHER_ADVICE}")),
+            Some(Err(why)) => (None, format!("{why}; {OTHER_ADVICE}")),
+            None => (None, ADVICE.iter().find(|(kinds, _)| kinds.contains(&kind)).map_or(OTHER_ADVICE, |a| a.1).into()),
+        };
+        let name = value["metadata"]["name"].as_str().unwrap_or_default();
+        let warning = object.problem("", format!("{} {name:?} is not created: {advice}", kind.escape_debug()));
+        let selector = labels(&value["spec"]["selector"]);
+        if let Some(companion) = &companion {
+            let errors = check::companion_problems(&value);
+            if !errors.is_empty() {
+                return Err(object.locate(errors));
+            }
+            let namespace = value["metadata"]["namespace"].as_str().unwrap_or(default.as_str());
+            let key = (namespace.to_owned(), companion.kind, name.to_owned());
+            if let Some(first) = self.by_name.get(&key).map(|index| &self.all[*index]) {
+                let what = format!("another {kind} {name} is at {}: give each its own name", first.warning.place());
+                let is_same = first.companion.as_ref() == Some(companion);
+                return if is_same { Ok(()) } else { Err(vec![object.problem("metadata.name", what)]) };
+            }
+            self.by_name.insert(key, self.all.len());
+            self.index_selector(namespace, &selector);
+        }
+        self.all.push(Other { warning, companion, selector, is_used: false });
+        Ok(())
+    }
+
+    /// Files the next object under the rarest label of its selector, so that a job looks at few.
+    fn index_selector(&mut self, namespace: &str, selector: &Labels) {
+        let keys = selector.iter().map(|(label, value)| (namespace.to_owned(), label.clone(), value.clone()));
+        if let Some(rarest) = keys.min_by_key(|key| self.by_label.get(key).map_or(0, Vec::len)) {
+            self.by_label.entry(rarest).or_default().push(self.all.len());
+        }
+    }
+
+    /// Gives jobs the objects that they refer to, and the first one the warnings about all others.
+    /// `places` has the position of each job.
+    pub(crate) fn attach(mut self, entries: &mut [Entry], places: &[Problem]) -> Vec<Problem> {
+        let mut problems = vec![];
+        for (entry, place) in entries.iter_mut().zip(places).filter(|_| !self.by_name.is_empty()) {
+            let wanted = self.referred_to_by(entry);
+            let spec = &mut entry.workload.spec;
+            for index in wanted {
+                let other = &mut self.all[index];
+                let is_new =
+                    |new: &&Companion| !spec.objects.iter().any(|o| (o.kind, &o.name) == (new.kind, &new.name));
+                spec.objects.extend(other.companion.as_ref().filter(is_new).cloned());
+                other.is_used = true;
+            }
+            let errors = spec.problems().into_iter();
+            problems.extend(errors.map(|error| Problem { what: error.problem, ..place.clone() }));
+        }
+        let Some(first) = entries.first_mut() else { return self.without_job.into_iter().collect() };
+        let mut unused = self.all.iter().filter(|other| !other.is_used);
+        first.warnings.extend(unused.by_ref().take(SHOWN).map(|other| other.warning.to_string()));
+        if let more @ 1.. = unused.count() {
+            first.warnings.push(format!("{more} more objects are not created"));
+        }
+        problems
+    }
+
+    /// Returns the ConfigMaps that a job names, and the Services for its subdomain or its pods.
+    fn referred_to_by(&self, entry: &Entry) -> BTreeSet<usize> {
+        let (metadata, mut found) = (&entry.workload.metadata, BTreeSet::new());
+        let Some(mut manifest) = entry.workload.spec.manifest.as_ref().map(|manifest| manifest.object()) else {
+            return found;
+        };
+        let namespace = metadata.namespace.as_ref().map_or("", Namespace::as_str);
+        let named = |kind, name: &str| self.by_name.get(&(namespace.to_owned(), kind, name.to_owned())).copied();
+        visit_config_maps(&mut manifest, &mut |name| found.extend(named(CompanionKind::ConfigMap, name)));
+        let templates = pod_templates(&manifest);
+        let templates = || templates.iter().filter_map(|pointer| manifest.pointer(pointer));
+        let subdomains = templates().filter_map(|template| template["spec"]["subdomain"].as_str());
+        found.extend(subdomains.filter_map(|name| named(CompanionKind::Service, name)));
+        let of_spark = ["driver", "executor"].map(|role| &manifest["spec"][role]["labels"]);
+        for mut own in templates().map(|template| &template["metadata"]["labels"]).chain(of_spark).map(labels) {
+            if manifest["kind"] == "Job" {
+                own.extend(JOB_NAME.map(|label| (label.to_owned(), metadata.name.to_string())));
+            }
+            let keys = own.iter().map(|(label, value)| (namespace.to_owned(), label.clone(), value.clone()));
+            let selects = |index: &&usize| self.all[**index].selector.iter().all(|(k, v)| own.get(k) == Some(v));
+            found.extend(keys.filter_map(|key| self.by_label.get(&key)).flatten().filter(selects));
+        }
+        found
+    }
+}
+
+fn labels(value: &Value) -> Labels {
+    let entries = value.as_object().into_iter().flatten();
+    entries.filter_map(|(label, value)| Some((label.clone(), value.as_str()?.to_owned()))).collect()
+}

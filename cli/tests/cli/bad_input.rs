@@ -27,7 +27,9 @@ fn refused(args: &[&str], dir: &Path) -> String {
     let fake = Fake::start(|_| refuse(500, "", "nothing may be sent"));
     let ran = finish(tidewater(Some(&fake.url), args).current_dir(dir));
     assert_eq!((ran.code, ran.stdout.as_str()), (2, ""), "{ran:?}");
-    assert_eq!(fake.requests().len(), 0);
+    // Only the fleet can tell that a GPU model does not exist.
+    let is_about_models = |path: &str| path.ends_with("/clusters") && ran.stderr.contains("unknown GPU model");
+    assert!(fake.requests().iter().all(|request| is_about_models(&request.path)));
     ran.stderr
 }
 
@@ -49,7 +51,7 @@ fn nodes_are_a_clusters_and_are_not_watched() {
 fn an_unknown_field_names_the_nearest() {
     assert_eq!(
         with("  batch:", "  prioritty: 3\n  batch:"),
-        "error: m.yaml:5:3: spec.prioritty: unknown field: did you mean priority? (known here: pool, priority, preemptible, ray, spark, batch, manifest, placement, data, retries, env, workingDir, dependsOn, expectedDuration, checkpointInterval, idleTimeout, ttlAfterFinished, onClusterLoss, failoverAfter, secrets, tokens)\n"
+        "error: m.yaml:5:3: spec.prioritty: unknown field: did you mean priority? (known here: pool, priority, preemptible, ray, spark, batch, manifest, placement, data, retries, env, workingDir, dependsOn, expectedDuration, checkpointInterval, idleTimeout, ttlAfterFinished, onClusterLoss, failoverAfter, secrets, tokens, objects)\n"
     );
     assert_eq!(
         with("cpu: 1", "cpus: 1"),
@@ -138,8 +140,8 @@ fn another_kind_is_refused_before_its_fields_are_looked_at() {
     let text = GOOD.replace("kind: Workload", "kind: Deployment").replace("tidewater.dev/v1", "apps/v1");
     assert_eq!(
         problems(text.as_bytes()),
-        "error: m.yaml:1:1: apiVersion: it is \"apps/v1\": write tidewater.dev/v1\n\
-         error: m.yaml:2:1: kind: it is \"Deployment\": write Workload\n"
+        "error: m.yaml:2:1: kind: it is \"Deployment\", and no other object is a job. Tidewater runs a Workload, Job, RayJob or \
+         SparkApplication: write it as one of them\n"
     );
     assert_eq!(with("kind: Workload\n", ""), "error: m.yaml:1:1: kind: it is missing: write kind: Workload\n");
     assert_eq!(

@@ -1,0 +1,122 @@
+//! Kubernetes manifests over HTTP: the API takes the files that the CLI takes, and completes them.
+
+use api::Settings;
+use engine::level::Level;
+use engine::state::State;
+use serde_json::Value;
+
+use crate::api_core::http::{Answer, JSON, WORKLOADS, YAML, serve};
+use crate::api_core::{Core, batch, info, node};
+
+const JOB: &str = "\
+apiVersion: batch/v1
+kind: Job
+metadata: {name: j}
+spec:
+  template:
+    spec:
+      containers: [{name: main, image: busybox}]
+      volumes: [{name: v, configMap: {name: code, defaultMode: 0400}}]
+";
+const CONFIG_MAP: &str = "---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: code}\ndata: {a.py: print(1)}\n";
+
+fn latest() -> Core {
+    let mut state = State::default();
+    state.level = Level::LATEST;
+    Core::start_with(state)
+}
+
+fn warnings(answer: &Answer) -> String {
+    answer.headers.iter().filter(|(name, _)| name == "warning").map(|(_, text)| text.as_str()).collect()
+}
+
+fn pod(workload: &Value) -> &Value {
+    &workload["spec"]["manifest"]["spec"]["template"]["spec"]
+}
+
+#[tokio::test]
+async fn a_job_gets_its_config_map_and_the_configured_requests() {
+    let core = latest();
+    let settings = Settings { default_requests: "cpu=250m".parse().unwrap(), ..Settings::default() };
+    let api = serve(&core, settings).await;
+    let namespace = "---\n{apiVersion: v1, kind: Namespace, metadata: {name: n1}}\n";
+    let answer = api.post_yaml(&format!("{JOB}{CONFIG_MAP}{namespace}")).await;
+    assert_eq!(answer.code, 201, "{}", answer.body);
+    assert!(warnings(&answer).contains("cpu=250m") && warnings(&answer).contains("Namespace"), "{:?}", answer.headers);
+    let workload = answer.json();
+    assert_eq!(pod(&workload)["containers"][0]["resources"]["requests"]["cpu"], "250m");
+    assert_eq!(pod(&workload)["volumes"][0]["configMap"]["defaultMode"], 0o400);
+    assert_eq!(workload["spec"]["objects"][0]["name"], "code");
+    assert!(!answer.body.contains("print(1)"), "the specification has only the digest");
+    let copy = answer
+        .body
+        .replace("\"name\":\"j\"", "\"name\":\"k\"")
+        .replace(workload["metadata"]["uid"].as_str().unwrap(), &uuid::Uuid::now_v7().to_string());
+    assert_eq!(api.ask("POST", WORKLOADS, &[JSON], &copy).await.code, 201, "an exported workload can be submitted");
+}
+
+#[tokio::test]
+async fn documents_and_lists_may_mix_kinds() {
+    let core = latest();
+    let api = serve(&core, Settings::default()).await;
+    let answer = api.post_yaml(&format!("{JOB}---\n{}", batch("a", 1, 0))).await;
+    assert_eq!((answer.code, answer.json()["items"][1]["name"].as_str()), (201, Some("a")), "{}", answer.body);
+    let list = format!("kind: List\nitems:\n- {}", JOB.replace("name: j", "name: k").replace('\n', "\n  "));
+    let answer = api.ask("POST", "/apis/tidewater.dev/v1/workloads", &[YAML], &list).await;
+    assert_eq!((answer.code, answer.json()["items"][0]["name"].as_str()), (201, Some("k")), "{}", answer.body);
+}
+
+#[tokio::test]
+async fn a_generated_name_avoids_one_in_use_and_stays_when_the_request_is_repeated() {
+    let core = latest();
+    let api = serve(&core, Settings::default()).await;
+    let unnamed =
+        batch("a", 1, 0).replace("name: a\n", &format!("generateName: a-\n  uid: {}\n", uuid::Uuid::now_v7()));
+    let name = |answer: Answer| (answer.code, answer.json()["metadata"]["name"].as_str().unwrap().to_owned());
+    let (_, first_choice) = name(api.ask("POST", &format!("{WORKLOADS}?dryRun=All"), &[YAML], &unnamed).await);
+    assert_eq!(api.post_yaml(&batch(&first_choice, 1, 0)).await.code, 201);
+    let (code, given) = name(api.post_yaml(&unnamed).await);
+    assert!(code == 201 && given != first_choice && given.len() == "a-".len() + 5, "{code} {given}");
+    assert_eq!(name(api.post_yaml(&unnamed).await), (200, given));
+}
+
+#[tokio::test]
+async fn kueue_s_queue_names_the_pool_if_there_is_one() {
+    let core = latest();
+    let api = serve(&core, Settings::default()).await;
+    let pool = "apiVersion: tidewater.dev/v1\nkind: ResourcePool\nmetadata: {name: team}\nspec: {}\n";
+    assert_eq!(api.ask("POST", "/apis/tidewater.dev/v1/resourcepools", &[YAML], pool).await.code, 201);
+    let queued =
+        |queue: &str| JOB.replace("name: j", &format!("name: {queue}, labels: {{kueue.x-k8s.io/queue-name: {queue}}}"));
+    assert_eq!(api.post_yaml(&queued("team")).await.json()["status"]["pool"], "team");
+    let answer = api.post_yaml(&queued("other")).await;
+    assert!(
+        answer.code == 201 && warnings(&answer).contains("there is no pool"),
+        "{} {:?}",
+        answer.body,
+        answer.headers
+    );
+}
+
+#[tokio::test]
+async fn what_an_api_server_would_reject_is_rejected_with_its_line() {
+    let core = latest();
+    let api = serve(&core, Settings::default()).await;
+    let message =
+        api.post_yaml(&JOB.replace("busybox", "busybox, env: [{name: A, value: 1}]")).await.failure(422, "Invalid");
+    assert!(message.contains("env[0].value") && message.contains("body:7:"), "{message}");
+}
+
+#[tokio::test]
+async fn a_model_that_a_cluster_has_is_never_unknown() {
+    let core = latest();
+    let api = serve(&core, Settings::default()).await;
+    let wanted = batch("a", 1, 1).replace("H100", "z9000");
+    api.post_yaml(&wanted).await.failure(400, "BadRequest");
+    let mut new = node("n", Some("H100"), 8);
+    new.sku = Some(protocol::sku::Sku::from_driver("Z9000"));
+    core.join(info("c", "eu", &[]), vec![new]).await;
+    assert_eq!(api.post_yaml(&wanted).await.json()["spec"]["batch"]["groups"][0]["gpu"][0], "Z9000");
+    assert_eq!(api.get("/capacity?sku=z9000").await.json()["rows"][0]["sku"], "Z9000");
+    assert_eq!(core.place().await, 1);
+}

@@ -34,6 +34,7 @@ mod processes {
     pub mod leadership;
     pub mod ledger;
     pub mod linearizability;
+    pub mod manifests;
     pub mod native_ray;
     pub mod nodes;
     pub mod paths;
@@ -57,8 +58,8 @@ use libtest_mimic::{Arguments, Completion, Failed, Trial};
 use processes::environment::TestEnvironment;
 use processes::{
     attempts, backup, bad_starts, certificates, commands, cordons, crashes, cut, damage, dashboard, demo, dev,
-    exhausted, failover, histories, install, kubernetes, large, leadership, ledger, nodes, paths, pauses, program,
-    readme, real_node, rights, shares, tokens, upgrades, users,
+    exhausted, failover, histories, install, kubernetes, large, leadership, ledger, manifests, nodes, paths, pauses,
+    program, readme, real_node, rights, shares, tokens, upgrades, users,
 };
 use testbed::images::program::PackError;
 use testbed::{BuildError, ImageError, MissingPrerequisite};
@@ -134,6 +135,7 @@ const TESTS: &[(&str, Test)] = &[
     ("dashboard::shows_the_pages_of_real_ray_and_spark_while_they_live", dashboard::of_ray_and_spark),
     ("cordons::a_drained_cluster_gives_what_runs_there_to_the_other", cordons::drained_and_removed),
     ("kubernetes::workloads_run_once_in_two_clusters_though_an_agent_is_killed", kubernetes::placed_once),
+    ("manifests::mean_what_they_mean_in_kubernetes", manifests::follow_kubernetes),
     ("rights::the_check_finds_what_is_missing_and_what_is_spare", rights::finds_faults),
     ("tokens::hold_by_the_keys_that_are_served", tokens::hold_by_the_keys_that_are_served),
     ("shares::of_one_gpu_are_never_more_than_the_whole_of_it", shares::of_one_gpu),

@@ -91,9 +91,11 @@ pub fn frameworks(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
         anyhow::Ok(())
     })?;
     // A `RayJob` manifest, which starts after the first Ray workload has released its resources.
-    runtime.block_on(native_ray::make_program(&planes[0].client()))?;
     cli(&["submit", "-f", &native_ray::file(test_env)?])?.with_code(0)?;
     let follower = test_env.start("cubes", &["--server", &servers, "logs", "--follow", native_ray::NAME])?;
+    wait_for("Ray's submitter", WHOLE, || {
+        Ok(runtime.block_on(native_ray::lose_submitter(&planes[0].client()))?.then_some(()))
+    })?;
     // The first three share a time limit. Each later workload has its own.
     Scenario { began: Instant::now(), ..scene }.succeeds(native_ray::NAME, &[native_ray::ANSWER], follower)?;
     // Spark without an operator that submits it.
@@ -255,7 +257,10 @@ fn spark_as_it_is() -> Value {
     // Spark adds 384 MiB to each heap, which results in 1 GiB.
     let part = |cpu: &str| json!({"cores": 1, "coreRequest": cpu, "coreLimit": cpu, "memory": "640m", "labels": {"team": "etl"}});
     let mut executor = part("400m");
+    // The program waits for the second executor, which starts only once the workload has grown.
     executor["instances"] = json!(2);
+    let allocation = json!({"enabled": true, "minExecutors": 1, "initialExecutors": 2, "maxExecutors": 2});
+    let patience = json!({"spark.dynamicAllocation.executorIdleTimeout": "1h"});
     json!({
         "onClusterLoss": "failover",
         "placement": {"regions": {"require": ["eu"]}},
@@ -265,7 +270,7 @@ fn spark_as_it_is() -> Value {
                 "type": "Python", "mode": "cluster", "sparkVersion": "4.0.1", "image": Image::Spark.reference(),
                 "mainApplicationFile": "local:///opt/tidewater/squares.py", "arguments": ["1000", "2"],
                 "restartPolicy": {"type": "OnFailure", "onFailureRetries": 3}, "timeToLiveSeconds": 1,
-                "driver": part("700m"), "executor": executor,
+                "driver": part("700m"), "executor": executor, "dynamicAllocation": allocation, "sparkConf": patience,
             },
         },
     })

@@ -26,6 +26,7 @@ use crate::TestResult;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const NODES: u32 = 2;
+const SPARK: &str = "sparkapplications.sparkoperator.k8s.io";
 /// The prefix of the node whose devices are allocated by claims. The node role belongs to the first
 /// one by name.
 const CLAIMABLE: &str = "with-claims";
@@ -216,6 +217,7 @@ impl Scenario<'_> {
                 "spec": {"template": {"spec": pod}},
             })
         };
+        self.kubectl.run(&["run", "theirs", "--image", "none", "--namespace", "sparks"])?;
         let agent = self.kubectl.with_kubeconfig(agent);
         agent.give(&["create", "-f", "-"], &[job("crowded"), secret("token", "Opaque", own.clone())])?;
         agent.run(&["delete", "secret", "token", "--namespace", "crowded", "--wait=false"])?;
@@ -230,6 +232,7 @@ impl Scenario<'_> {
             (agent.give(&["create", "-f", "-"], &[secret("other", "Opaque", none)]), of_others),
             (agent.give(&["create", "-f", "-"], &[token]), of_others),
             (agent.run(&["delete", "secret", "password", "--namespace", "crowded", "--wait=false"]), of_others),
+            (agent.run(&["label", "pod", "theirs", "a=b", "--namespace", "sparks"]), "wait at its scheduling gate"),
             (agent.give(&["replace", "-f", "-"], &[secret("password", "Opaque", own)]), of_others),
         ];
         for (place, (result, expected)) in denied.into_iter().enumerate() {
@@ -248,11 +251,16 @@ fn controller(object: &Value) -> Value {
 
 /// Returns the workloads with their namespaces, names and specifications. The agent itself creates
 /// the namespace of the Ray workload.
-fn workloads() -> [(&'static str, &'static str, Value); 4] {
+fn workloads() -> [(&'static str, &'static str, Value); 6] {
     let each = json!({"cpu": 1, "memory": "1Gi"});
     let group = |name: &str, count: u32| json!({"name": name, "count": count, "cpu": 1, "memory": "1Gi"});
     let mut with_gpu = group("w", 1);
     (with_gpu["gpus"], with_gpu["gpu"]) = (json!(1), json!(["L4"]));
+    let no_requests = json!({"spec": {"containers": [{"name": "c", "image": "none"}]}});
+    let dynamic = json!({"apiVersion": "sparkoperator.k8s.io/v1beta2", "kind": "SparkApplication", "spec": {
+        "type": "Python", "mode": "cluster", "sparkVersion": "4.0.1", "image": "none", "mainApplicationFile": "local:///pi.py",
+        "driver": {}, "executor": {}, "dynamicAllocation": {"enabled": true, "minExecutors": 1, "maxExecutors": 2},
+    }});
     let elastic = json!({"name": "w", "min": 1, "max": 2, "cpu": 1, "memory": "1Gi"});
     [
         (
@@ -274,6 +282,12 @@ fn workloads() -> [(&'static str, &'static str, Value); 4] {
             json!({"spark": {"image": "none", "main": "local:///pi.py", "driver": each, "executors": group("e", 1)}}),
         ),
         ("claims", "claimed", json!({"batch": {"image": "none", "command": ["work"], "groups": [with_gpu]}})),
+        (
+            "plain",
+            "plain",
+            json!({"manifest": {"apiVersion": "batch/v1", "kind": "Job", "spec": {"template": no_requests}}}),
+        ),
+        ("dynamic", "dynamic", json!({"manifest": dynamic})),
     ]
 }
 
@@ -336,15 +350,15 @@ impl Scenario<'_> {
             "spec": {"hard": {"count/pods": "2"}},
         });
         // The service account for Spark drivers, which the owner of the namespace must create.
-        let account = json!({
-            "apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "spark", "namespace": "sparks"},
-        });
-        let binding = json!({
-            "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "RoleBinding",
-            "metadata": {"name": "spark", "namespace": "sparks"},
-            "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "edit"},
-            "subjects": [{"kind": "ServiceAccount", "name": "spark", "namespace": "sparks"}],
-        });
+        let account = |namespace: &str| json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "spark", "namespace": namespace}});
+        let binding = |namespace: &str| {
+            json!({
+                "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "RoleBinding",
+                "metadata": {"name": "spark", "namespace": namespace},
+                "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "edit"},
+                "subjects": [{"kind": "ServiceAccount", "name": "spark", "namespace": namespace}],
+            })
+        };
         // As NVIDIA's driver would report it.
         let attributes = json!({"type": {"string": "gpu"}, "productName": {"string": "NVIDIA L4"}});
         let node = format!("{CLAIMABLE}-0");
@@ -355,7 +369,9 @@ impl Scenario<'_> {
                 "pool": {"name": node, "generation": 1, "resourceSliceCount": 1},
             },
         });
-        let given = [namespace("crowded"), quota, namespace("sparks"), account, binding, slice];
+        let mut given = vec![namespace("crowded"), quota, slice];
+        given
+            .extend(["sparks", "dynamic"].into_iter().flat_map(|name| [namespace(name), account(name), binding(name)]));
         self.kubectl.give(&["create", "-f", "-"], &given)?;
         self.until("the quota to be counted", || {
             let quota = self.kubectl.get(&["resourcequota", "few", "--namespace", "crowded"])?;
@@ -412,22 +428,30 @@ impl Scenario<'_> {
             let cluster = self.one("rayclusters.ray.io", "fresh")?;
             Ok((cluster["spec"]["workerGroupSpecs"][0]["replicas"] == 2).then_some(()))
         })?;
-        let spark = self.one("sparkapplications.sparkoperator.k8s.io", "sparks")?;
-        // As the operator would: the driver runs, and nothing creates its executors.
-        let driver = &spark["spec"]["driver"]["template"];
-        let driver = json!({
-            "apiVersion": "v1", "kind": "Pod",
-            "metadata": {
-                "name": "s-driver", "namespace": "sparks", "labels": driver["metadata"]["labels"],
-                "ownerReferences": [controller(&spark)],
-            },
-            "spec": driver["spec"],
-        });
-        self.kubectl.give(&["create", "-f", "-"], &[driver])?;
+        // The driver runs, and nothing creates its executors.
+        self.spark_pod("sparks", "driver", &self.one(SPARK, "sparks")?)?;
+        let driver = self.spark_pod("dynamic", "driver", &self.one(SPARK, "dynamic")?)?;
+        self.spark_pod("dynamic", "executor", &driver)?;
+        self.until("the executor to pass its gate", || {
+            let pod = self.kubectl.get(&["pod", "s-executor", "--namespace", "dynamic"])?;
+            Ok(pod["spec"]["nodeName"].is_string().then_some(()))
+        })?;
         self.until("quotas to be looked at", || {
             Ok(self.used()?.iter().any(|(right, _)| right.resource == "resourcequotas").then_some(()))
         })?;
         self.one("resourceclaims.resource.k8s.io", "claims").map(drop)
+    }
+
+    /// Creates a pod of a Spark application, as its operator or driver would, and returns it.
+    fn spark_pod(&self, namespace: &str, role: &str, owner: &Value) -> anyhow::Result<Value> {
+        let (name, mut pod) = (format!("s-{role}"), self.one(SPARK, namespace)?["spec"][role]["template"].take());
+        (pod["apiVersion"], pod["kind"]) = (json!("v1"), json!("Pod"));
+        pod["metadata"] = json!({
+            "name": name, "namespace": namespace, "labels": pod["metadata"]["labels"], "ownerReferences": [controller(owner)],
+        });
+        pod["spec"]["containers"][0]["image"] = json!("none");
+        self.kubectl.give(&["create", "-f", "-"], &[pod])?;
+        self.kubectl.get(&["pod", &name, "--namespace", namespace])
     }
 
     /// Ends all workloads, and waits until nothing of them remains.
@@ -437,8 +461,9 @@ impl Scenario<'_> {
         let ray = json!({"jobDeploymentStatus": "Complete", "jobStatus": "SUCCEEDED"});
         self.say("rayjobs.ray.io", "fresh", ray)?;
         let spark = json!({"driverInfo": {}, "applicationState": {"state": "COMPLETED"}});
-        self.say("sparkapplications.sparkoperator.k8s.io", "sparks", spark)?;
-        let ends = ["Cancelled", "Succeeded", "Succeeded", "Cancelled"];
+        self.say(SPARK, "sparks", spark.clone())?;
+        self.say(SPARK, "dynamic", spark)?;
+        let ends = ["Cancelled", "Succeeded", "Succeeded", "Cancelled", "Succeeded", "Succeeded"];
         for ((namespace, name, _), wanted) in workloads().into_iter().zip(ends) {
             let path = format!("/apis/tidewater.dev/v1/namespaces/{namespace}/workloads/{name}");
             let mut last = Value::Null;

@@ -1,0 +1,212 @@
+//! Jobs as people write them, from the command line to two real control planes. kwok simulates the
+//! nodes; admission, the Job controller and the scheduler are Kubernetes' own.
+
+use std::time::Duration;
+
+use anyhow::ensure;
+use serde_json::{Value, json};
+use testbed::{ControlPlane, FakeNodes, Settings, Tool};
+
+use super::api::{Api, clusters_of, is_terminal, phase};
+use super::deploy::Kubectl;
+use super::environment::{TIMEOUT, TestEnvironment, wait_for};
+use super::federation::{CLUSTERS, Federation};
+use super::planes::{nothing_left, programs, runtime, with_h100_nodes};
+use super::program::CommandResult;
+use crate::TestResult;
+
+/// The time within which a job fails that an API server rejects.
+const SOON: Duration = Duration::from_secs(30);
+const TPU: &str = "google.com/tpu";
+
+/// Each job runs, waits or fails as it would in one cluster, and leaves nothing.
+pub fn follow_kubernetes(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
+    let binaries = programs(&[Settings::with_fake_nodes("").tools(), vec![Tool::Kubectl]].concat())?;
+    let runtime = runtime()?;
+    let start = |name: &str| with_h100_nodes(&binaries, Settings::with_fake_nodes(test_env.path(name)), 1);
+    let planes = [runtime.block_on(start("plane-north"))?, runtime.block_on(start("plane-south"))?];
+    let mut federation = Federation::prepare(test_env, 1)?;
+    federation.kubeconfigs = planes.iter().map(ControlPlane::kubeconfig).collect();
+    federation.start_coordinator(1)?;
+    (0..CLUSTERS.len()).try_for_each(|place| federation.start_agent(place))?;
+    CLUSTERS.iter().try_for_each(|name| federation.until_cluster(name, "Ready"))?;
+    let (north, south) = (Kubectl::of(test_env, &binaries, &planes[0])?, Kubectl::of(test_env, &binaries, &planes[1])?);
+    let scene = Scenario { test_env, api: federation.another_api()?, north, south };
+    scene.companions_come_and_go()?;
+    scene.a_deadline_is_final()?;
+    scene.a_limit_range_decides()?;
+    scene.a_missing_account_leads_to_the_next_cluster()?;
+    scene.an_exported_job_runs_again()?;
+    scene.a_node_is_used_as_it_is_offered()?;
+    planes.iter().try_for_each(|plane| nothing_left(&runtime, plane))?;
+    federation.stop()?;
+    planes.into_iter().for_each(ControlPlane::stop);
+    Ok(TestResult::Passed)
+}
+
+struct Scenario<'a> {
+    test_env: &'a TestEnvironment,
+    api: Api,
+    north: Kubectl<'a>,
+    south: Kubectl<'a>,
+}
+
+/// Makes a Job without requests. `pod` has further fields of its pod, which runs for this long.
+fn job(name: &str, runs_for: &str, mut pod: Value) -> Value {
+    if pod["containers"].is_null() {
+        pod["containers"] = json!([{"name": "main", "image": "none"}]);
+    }
+    pod["restartPolicy"] = json!("Never");
+    let metadata = json!({"labels": {"app": name}, "annotations": {"testbed.tidewater.dev/runs-for": runs_for}});
+    json!({
+        "apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": name},
+        "spec": {"template": {"metadata": metadata, "spec": pod}},
+    })
+}
+
+fn with_limits(limits: Value) -> Value {
+    json!({"containers": [{"name": "main", "image": "none", "resources": {"limits": limits}}]})
+}
+
+/// Puts a Job into a workload with this placement.
+fn placed(job: &Value, placement: &Value) -> Value {
+    json!({
+        "apiVersion": "tidewater.dev/v1", "kind": "Workload", "metadata": {"name": job["metadata"]["name"]},
+        "spec": {"manifest": job, "placement": placement},
+    })
+}
+
+fn in_north(job: &Value) -> Value {
+    placed(job, &json!({"clusters": {"require": [CLUSTERS[0]]}, "pin": true}))
+}
+
+fn core(kind: &str, name: &str, mut fields: Value) -> Value {
+    (fields["apiVersion"], fields["kind"], fields["metadata"]) = (json!("v1"), json!(kind), json!({"name": name}));
+    fields
+}
+
+impl Scenario<'_> {
+    fn tidewater(&self, arguments: &[&str]) -> anyhow::Result<CommandResult> {
+        self.test_env.run(&[&["--server", &self.api.places().join(",")], arguments].concat())?.with_code(0)
+    }
+
+    fn submit(&self, objects: &[Value]) -> anyhow::Result<CommandResult> {
+        let text: String = objects.iter().map(|object| format!("---\n{object}\n")).collect();
+        self.tidewater(&["submit", "-f", &self.test_env.write("job.yaml", &text)?])
+    }
+
+    /// Waits for the end of a workload, and checks its phase and the clusters of its attempts.
+    fn ends(&self, name: &str, wanted: &str, clusters: &[&str], within: Duration) -> anyhow::Result<String> {
+        let ended = wait_for(&format!("the end of {name}"), within, || {
+            Ok(Some(self.api.workload(name)?).filter(|workload| is_terminal(&phase(workload))))
+        })?;
+        ensure!(phase(&ended) == wanted && clusters_of(&ended) == clusters, "{:#}", ended["status"]);
+        Ok(ended["status"].to_string())
+    }
+
+    /// Waits until a workload runs in the first cluster, and returns the specification of its pod.
+    fn runs(&self, name: &str) -> anyhow::Result<Value> {
+        self.api.until(name, &["Running"], TIMEOUT)?;
+        Ok(self.north.get(&["pods", "-l", &format!("app={name}")])?["items"][0]["spec"].take())
+    }
+
+    fn cancel(&self, name: &str) -> anyhow::Result<()> {
+        self.api.cancel(name)?;
+        self.ends(name, "Cancelled", &CLUSTERS[..1], TIMEOUT).map(drop)
+    }
+
+    fn waits_for(&self, name: &str, reason: &str) -> anyhow::Result<()> {
+        wait_for(&format!("{name} to wait for {reason}"), TIMEOUT, || {
+            Ok(self.tidewater(&["why", name])?.out.contains(reason).then_some(()))
+        })?;
+        ensure!(phase(&self.api.workload(name)?) == "Queued", "{name} was placed");
+        Ok(())
+    }
+
+    fn companions_come_and_go(&self) -> anyhow::Result<()> {
+        let service = |name: &str, app: &str| {
+            core("Service", name, json!({"spec": {"clusterIP": "None", "selector": {"app": app}}}))
+        };
+        let code = |text: &str| core("ConfigMap", "code", json!({"data": {"a.py": text}}));
+        self.north.give(&["create", "-f", "-"], &[code("theirs"), service("taken", "theirs")])?;
+        let job = job("coded", "1h", json!({"volumes": [{"name": "v", "configMap": {"name": "code"}}]}));
+        self.submit(&[in_north(&job), code("ours"), service("taken", "coded"), service("free", "coded")])?
+            .says("default requests cpu=1 and memory=1Gi")?;
+        let pod = self.runs("coded")?;
+        ensure!(pod["containers"][0]["resources"]["requests"] == json!({"cpu": "1", "memory": "1Gi"}), "{pod}");
+        let own = pod["volumes"][0]["configMap"]["name"].as_str().unwrap_or_default();
+        ensure!(self.north.get(&["configmap", own])?["data"]["a.py"] == "ours");
+        self.north.get(&["service", "free"])?;
+        self.cancel("coded")?;
+        ensure!(self.north.get(&["configmap", own]).is_err() && self.north.get(&["service", "free"]).is_err());
+        ensure!(self.north.get(&["configmap", "code"])?["data"]["a.py"] == "theirs");
+        ensure!(self.north.get(&["service", "taken"])?["spec"]["selector"] == json!({"app": "theirs"}));
+        Ok(())
+    }
+
+    fn a_deadline_is_final(&self) -> anyhow::Result<()> {
+        let mut late = job("late", "1h", json!({}));
+        late["spec"]["activeDeadlineSeconds"] = json!(3);
+        self.submit(&[in_north(&late)])?;
+        let status = self.ends("late", "Failed", &CLUSTERS[..1], TIMEOUT)?;
+        ensure!(status.contains("deadline"), "{status}");
+        Ok(())
+    }
+
+    fn a_limit_range_decides(&self) -> anyhow::Result<()> {
+        let limits = json!([{"type": "Container", "max": {"cpu": "2"}, "defaultRequest": {"cpu": "250m"}}]);
+        self.north.give(&["create", "-f", "-"], &[core("LimitRange", "small", json!({"spec": {"limits": limits}}))])?;
+        let greedy = job("greedy", "1h", with_limits(json!({"cpu": 4})));
+        self.submit(&[in_north(&greedy), in_north(&job("modest", "1h", json!({})))])?;
+        let status = self.ends("greedy", "Failed", &CLUSTERS[..1], SOON)?;
+        ensure!(status.contains("maximum cpu usage per Container is 2"), "{status}");
+        let requests = self.runs("modest")?["containers"][0]["resources"]["requests"].take();
+        ensure!(requests == json!({"cpu": "250m", "memory": "1Gi"}), "{requests}");
+        self.north.run(&["delete", "limitrange", "small"])?;
+        self.cancel("modest")
+    }
+
+    fn a_missing_account_leads_to_the_next_cluster(&self) -> anyhow::Result<()> {
+        self.south.run(&["create", "serviceaccount", "trainer"])?;
+        let north_first = json!({"clusters": {"prefer": [CLUSTERS[0]]}});
+        let with =
+            |name: &str, account: &str| placed(&job(name, "1s", json!({"serviceAccountName": account})), &north_first);
+        self.submit(&[with("somewhere", "trainer"), with("nowhere", "nobody")])?;
+        self.ends("somewhere", "Succeeded", &CLUSTERS, TIMEOUT * 2)?;
+        let status = self.ends("nowhere", "Failed", &CLUSTERS, TIMEOUT * 2)?;
+        ensure!(status.contains("nobody"), "{status}");
+        Ok(())
+    }
+
+    fn an_exported_job_runs_again(&self) -> anyhow::Result<()> {
+        self.south.give(&["create", "-f", "-"], &[job("again", "1s", json!({}))])?;
+        let exported = self.south.run(&["get", "job", "again", "-o", "yaml", "--show-managed-fields"])?;
+        self.tidewater(&["submit", "--wait", "-f", &self.test_env.write("exported.yaml", &exported)?]).map(drop)
+    }
+
+    /// Adds a tainted node with TPUs and room for one pod, whose host name is not its name.
+    fn a_node_is_used_as_it_is_offered(&self) -> anyhow::Result<()> {
+        let mut node = json!(FakeNodes { gpus: 0, ..FakeNodes::h100("tpu", 1) }.node(0));
+        let name = format!("tpu.{0}.{0}.example", "a".repeat(60));
+        node["metadata"]["name"] = json!(name);
+        node["spec"]["taints"] = json!([{"key": "sku", "value": "tpu", "effect": "NoSchedule"}]);
+        for amounts in ["allocatable", "capacity"] {
+            (node["status"][amounts][TPU], node["status"][amounts]["pods"]) = (json!("8"), json!("1"));
+        }
+        self.north.give(&["create", "-f", "-"], &[node])?;
+        let mut pod = with_limits(json!({TPU: 4}));
+        let intolerant = job("intolerant", "1h", pod.clone());
+        pod["tolerations"] = json!([{"key": "sku", "operator": "Exists"}]);
+        self.submit(&[in_north(&intolerant), in_north(&job("first", "1h", pod.clone()))])?;
+        let running = self.runs("first")?;
+        ensure!(
+            running["nodeName"] == name && running["containers"][0]["resources"]["limits"][TPU] == "4",
+            "{running}"
+        );
+        self.waits_for("intolerant", "sku=tpu:NoSchedule")?;
+        self.submit(&[in_north(&job("second", "1s", pod))])?;
+        self.waits_for("second", "pod")?;
+        self.cancel("first")?;
+        self.ends("second", "Succeeded", &CLUSTERS[..1], TIMEOUT).map(drop)
+    }
+}

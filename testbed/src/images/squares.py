@@ -16,7 +16,7 @@ def registered():
     return context._jsc.sc().getExecutorMemoryStatus().size() - 1
 
 
-until = time.monotonic() + 60
+until = time.monotonic() + 240
 while registered() < executors and time.monotonic() < until:
     time.sleep(0.1)
 total = context.parallelize(range(count), 8).map(lambda number: number * number).sum()

@@ -86,18 +86,19 @@ pub async fn spark(env: &TestEnvironment) -> anyhow::Result<()> {
     driver_may_make_executors(&client).await?;
     let began = Instant::now();
     post(&client, SPARK, &spark_application()).await?;
+    let pods: Api<Pod> = Api::namespaced(client.clone(), "default");
+    let log = async || pods.logs("squares-driver", &LogParams::default()).await;
     until_within(START, "the SparkApplication has ended", async || {
         let status = get(&client, SPARK, "squares").await?["status"].clone();
         match status["applicationState"]["state"].as_str() {
             Some("COMPLETED") => Ok(Some(())),
-            Some("FAILED" | "SUBMISSION_FAILED") => bail!("{status}"),
+            Some("FAILED" | "SUBMISSION_FAILED") => bail!("{status}\n{}", log().await.unwrap_or_default()),
             _ => Ok(None),
         }
     })
     .await?;
     eprintln!("    a SparkApplication COMPLETED {:.1} s after it was made", began.elapsed().as_secs_f64());
-    let pods: Api<Pod> = Api::namespaced(client.clone(), "default");
-    let log = pods.logs("squares-driver", &LogParams::default()).await?;
+    let log = log().await?;
     ensure!(log.contains("SUM 332833500 EXECUTORS 2"), "{log}");
     ends(plane, dir)
 }
@@ -129,6 +130,10 @@ fn spark_application() -> Value {
             "type": "Python", "mode": "cluster", "sparkVersion": SPARK_VERSION,
             "image": Image::Spark.reference(), "imagePullPolicy": "Never",
             "mainApplicationFile": "local:///opt/tidewater/squares.py", "arguments": ["1000", "2"],
+            // The default is 10 s, which an API server may exceed while the other tests are compiled.
+            "sparkConf": {
+                "spark.kubernetes.driver.connectionTimeout": "60000", "spark.kubernetes.driver.requestTimeout": "60000",
+            },
             "driver": {"cores": 1, "memory": "512m", "coreRequest": "200m", "serviceAccount": "default"},
             "executor": {"instances": 2, "cores": 1, "memory": "512m", "coreRequest": "200m"},
         },

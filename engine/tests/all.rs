@@ -15,6 +15,7 @@ mod idle;
 mod levels;
 mod lifecycle;
 mod lists;
+mod manifests;
 mod packing;
 mod plan_cache;
 mod restored;

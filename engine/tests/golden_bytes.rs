@@ -39,6 +39,7 @@ fn decision() -> Decision {
     let obstacle = Obstacle::NoRoom {
         group: GroupName::new("w").unwrap(),
         each: resources(8, 64, 1),
+        excluded: Default::default(),
         sku: Some(Sku::from_driver("H100")),
         spread: Spread::Nodes,
         zones: vec![],

@@ -266,6 +266,7 @@ fn the_numbers_of_an_obstacle_are_those_of_the_fleet() {
     let expected = Obstacle::NoRoom {
         group: GroupName::new("w").unwrap(),
         each: resources(8, 8, 8),
+        excluded: Default::default(),
         sku: Some(Sku::from_driver("H100")),
         spread: Spread::None,
         zones: vec![],

@@ -52,7 +52,7 @@ impl Rig {
         let client = connect(&access).await?;
         let (send, mut told) = mpsc::channel(4);
         let stop = CancellationToken::new();
-        tokio::spawn(run(client, send, watch::channel(true).1, stop.clone()));
+        tokio::spawn(run(client, vec![], send, watch::channel(true).1, stop.clone()));
         let rig = Self {
             agent: Arc::new(Mutex::new(agent)),
             started: Instant::now(),

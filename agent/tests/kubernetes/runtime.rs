@@ -220,7 +220,7 @@ async fn a_job_that_goes_while_no_agent_looks_is_not_made_again(plane: &ControlP
 pub async fn refusals(binaries: Arc<Binaries>) -> anyhow::Result<()> {
     let dir = tempfile::tempdir()?;
     let plane = plane(&binaries, dir.path(), 2).await?;
-    a_name_that_another_has(&plane).await?;
+    Box::pin(a_name_that_another_has(&plane)).await?;
     a_field_that_there_is_not(&plane).await?;
     a_quota_of_jobs(&plane.client()).await?;
     a_quota_of_pods(&plane.client()).await?;

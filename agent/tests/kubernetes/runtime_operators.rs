@@ -28,7 +28,7 @@ pub async fn kinds(binaries: Arc<Binaries>) -> anyhow::Result<()> {
     let client = plane.client();
     let missing = frameworks(&client).await;
     ensure!(missing == [Some(true), None, None], "{missing:?}");
-    without_spark_operator(&client).await?;
+    Box::pin(without_spark_operator(&client)).await?;
     plane.serve(&binaries.operators_resources()?).await?;
     until("the kinds are known", async || Ok(are_known(&client).await.then_some(()))).await?;
     ray_succeeds(&client).await?;

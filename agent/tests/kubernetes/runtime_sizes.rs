@@ -32,15 +32,15 @@ pub async fn elastic(binaries: Arc<Binaries>) -> anyhow::Result<()> {
     plane.serve(&binaries.operators_resources()?).await?;
     let client = plane.client();
     until("the kinds are known", async || Ok(runtime_operators::are_known(&client).await.then_some(()))).await?;
-    all(&client).await?;
+    Box::pin(all(&client)).await?;
     plane.stop();
     Ok(())
 }
 
 /// Runs all tests on a cluster with two nodes of 8 GPUs that has Ray's kinds.
 pub async fn all(client: &Client) -> anyhow::Result<()> {
-    played(client, "sizes", grows_and_shrinks(client, "sizes")).await?;
-    played(client, "full", gives_up_what_finds_no_room(client, "full")).await?;
+    Box::pin(played(client, "sizes", grows_and_shrinks(client, "sizes"))).await?;
+    Box::pin(played(client, "full", gives_up_what_finds_no_room(client, "full"))).await?;
     killed_at_each_change(client).await
 }
 

@@ -86,6 +86,7 @@ pub fn waiting() -> Value {
         sku: Some("H100".parse().unwrap()),
         spread: Spread::None,
         zones: vec![],
+        excluded: Default::default(),
         needs: 8,
         fits: 2,
         held_by_ghosts: 1,
@@ -101,7 +102,14 @@ pub fn waiting() -> Value {
         candidate("us-1", Some(wrong_region), &[]),
         candidate(
             "us-2",
-            Some(Obstacle::TooSmall { group, needs: 8, holds: 4, spread: Spread::None, zones: vec![] }),
+            Some(Obstacle::TooSmall {
+                group,
+                needs: 8,
+                holds: 4,
+                spread: Spread::None,
+                zones: vec![],
+                excluded: Default::default(),
+            }),
             &[],
         ),
         candidate("us-3", Some(Obstacle::StaleCapacity { age_ms: 12_300, bound_ms: 5_000 }), &[]),

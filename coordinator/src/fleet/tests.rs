@@ -21,6 +21,10 @@ pub(crate) fn snapshot(sequence: u64, devices: &[u16]) -> Snapshot {
         watermark: CommandNumber(0),
         columns: Columns {
             name: (0..nodes).map(|n| NodeName::new(format!("n{n}")).unwrap()).collect(),
+            traits: vec![],
+            node_traits: vec![],
+            max_pods: vec![],
+            free_pods: vec![],
             skus: vec![Sku::parse("H100").unwrap(), Sku::parse("L4").unwrap()],
             sku: (0..nodes).map(|n| (n % 3) as u16).collect(),
             devices: devices.to_vec(),

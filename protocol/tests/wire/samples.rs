@@ -61,6 +61,7 @@ pub fn specs() -> Vec<(&'static str, WorkloadSpec)> {
             workers: vec![group()],
         }),
         placement: PlacementSpec {
+            clusters: Default::default(),
             regions: RegionSpec { prefer: vec![Region::new("eu-west").unwrap()], require: vec![] },
             zones: ZoneSpec { prefer: vec![], require: vec![Zone::new("eu-west-1a").unwrap()] },
             spread: Spread::Nodes,
@@ -204,10 +205,15 @@ pub fn capacity_frames() -> Vec<(&'static str, CapacityFrame)> {
         activity: vec![0, 100, 7, ACTIVITY_UNKNOWN, 12],
         memory_used_mib: vec![480, 70_000, 900, MEMORY_UNKNOWN, 20_000],
         left_milli: vec![0, 750, 0, 0, 0],
+        traits: vec![],
+        node_traits: vec![],
+        max_pods: vec![],
+        free_pods: vec![],
     };
     let delta = Delta {
         sequence: 8,
         watermark: CommandNumber(6),
+        free_pods: Changes::default(),
         state: Changes { gaps: vec![1], values: vec![NodeState::Stale] },
         free_cpu_milli: Changes { gaps: vec![0], values: vec![64_000] },
         free_memory_mib: Changes { gaps: vec![0], values: vec![524_288] },

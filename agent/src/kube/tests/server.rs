@@ -182,7 +182,7 @@ impl FeedReader {
         let client = connect_with(&access, READ_TIMEOUT, None).await.unwrap();
         let (send, inputs) = mpsc::channel(4);
         let stop = CancellationToken::new();
-        tokio::spawn(feed::run(client, send, watch::channel(true).1, stop.clone()));
+        tokio::spawn(feed::run(client, vec![], send, watch::channel(true).1, stop.clone()));
         Self { inputs, table: BTreeMap::new(), ages: vec![], stop }
     }
 

@@ -81,7 +81,7 @@ pub(super) async fn recover(
     }
     tokio::spawn({
         let shared = shared.clone();
-        async move { shared.end.run_until_cancelled(end_orphans(&shared)).await }
+        async move { shared.end.run_until_cancelled(Box::pin(end_orphans(&shared))).await }
     });
     // One attempt without a state does not hold up the others for long.
     let _ = tokio::time::timeout(FIRST_STATE_TIME, first_states(attempts.values().map(|(_, handle)| handle))).await;

@@ -63,7 +63,7 @@ fn node(row: u32, (cores, gpus): (u64, u64)) -> NewNode {
     let sku = [None, Some(0), Some(1)][row as usize % 3];
     let all = Resources { cpu_milli: cores * 1000, memory_mib: 1000, gpu_milli: sku.map_or(0, |_| gpus * 1000) };
     let free = FreeResources { beside_faults: row == 4, ..FreeResources::whole(all, Sharing::Any) };
-    NewNode { sku, profile: u8::from(row > NODES / 2), free: Some(free), activity: 0 }
+    NewNode { sku, profile: u32::from(row > NODES / 2), free: Some(free), activity: 0 }
 }
 
 proptest! {

@@ -75,7 +75,7 @@ pub(super) async fn run(context: AttemptContext, origin: Origin) {
         context.shared.seen.expect_namespace(context.attempt, namespace);
     }
     let ending = match origin {
-        Origin::Ordered(launch) => live(&context, Start::Launch(&launch)).await,
+        Origin::Ordered(launch) => Box::pin(live(&context, Start::Launch(&launch))).await,
         Origin::Recorded(record, missing_pods) => {
             let launch_context = record.launch_context();
             context.note_claims(&launch_context);
@@ -83,7 +83,9 @@ pub(super) async fn run(context: AttemptContext, origin: Origin) {
             confirm::add_vanished(&context, missing_pods).await;
             match (record.outcome, record.order) {
                 (Some(outcome), _) => Ending { outcome, grace_ms: END_GRACE_MS },
-                (None, Some(order)) => live(&context, Start::TakeOver(&order, launch_context, record.size)).await,
+                (None, Some(order)) => {
+                    Box::pin(live(&context, Start::TakeOver(&order, launch_context, record.size))).await
+                }
                 (None, None) => stopped_before_launch(&context),
             }
         }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::super::kinds::{Kind, Manifest};
 use super::error::ManifestError;
-use super::fields::{Access, Volume, amounts, field_variable, literal, member_variable, merge, push, variable};
+use super::fields::{Access, Volume, amounts, field_variable, literal, member_variable, merge, variable};
 use super::guard::DefaultCommand;
 use super::layout::{Layout, PodSecurity};
 use super::names::name;

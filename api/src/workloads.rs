@@ -33,6 +33,8 @@ use coordinator::handle::{Consistency, ProposeError, View, ViewCopy};
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(5);
 /// The maximum delay between retries. It doubles after each one.
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// The most characters of a warning in a header. Warnings quote manifests, and clients limit headers.
+const MAX_WARNING_LENGTH: usize = 2048;
 
 /// Parses the namespace and name in a path.
 ///
@@ -180,6 +182,7 @@ pub(super) fn warning_headers(warnings: &[String]) -> HeaderMap {
     for warning in warnings {
         let plain: String = warning
             .chars()
+            .take(MAX_WARNING_LENGTH)
             .map(|c| if c.is_ascii_graphic() || c == ' ' { c } else { '?' })
             .flat_map(|c| matches!(c, '"' | '\\').then_some('\\').into_iter().chain([c]))
             .collect();

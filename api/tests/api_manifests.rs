@@ -42,9 +42,9 @@ async fn a_job_gets_its_config_map_and_the_configured_requests() {
     let namespace = "---\n{apiVersion: v1, kind: Namespace, metadata: {name: n1}}\n";
     let answer = api.post_yaml(&format!("{JOB}{CONFIG_MAP}{namespace}")).await;
     assert_eq!(answer.code, 201, "{}", answer.body);
-    assert!(warnings(&answer).contains("cpu=250m") && warnings(&answer).contains("Namespace"), "{:?}", answer.headers);
+    assert!(warnings(&answer).contains("cpu=0.25") && warnings(&answer).contains("Namespace"), "{:?}", answer.headers);
     let workload = answer.json();
-    assert_eq!(pod(&workload)["containers"][0]["resources"]["requests"]["cpu"], "250m");
+    assert_eq!(pod(&workload)["containers"][0]["resources"]["requests"]["cpu"], "0.25");
     assert_eq!(pod(&workload)["volumes"][0]["configMap"]["defaultMode"], 0o400);
     assert_eq!(workload["spec"]["objects"][0]["name"], "code");
     assert!(!answer.body.contains("print(1)"), "the specification has only the digest");

@@ -21,8 +21,7 @@ fn service(name: &str, selector: &str) -> String {
 }
 
 fn in_workload(manifest: &str) -> String {
-    let head =
-        "apiVersion: tidewater.dev/v1\nkind: Workload\nmetadata: {name: w}\nspec:\n  priority: 010\n  manifest:\n";
+    let head = "apiVersion: tidewater.dev/v1\nkind: Workload\nmetadata: {name: w}\nspec:\n  manifest:\n";
     manifest.lines().fold(head.to_owned(), |text, line| format!("{text}    {line}\n"))
 }
 
@@ -84,13 +83,12 @@ fn a_generated_name_has_five_more_letters_and_fits() {
 }
 
 #[test]
-fn numbers_with_a_leading_zero_are_octal_only_in_kubernetes_objects() {
+fn numbers_with_a_leading_zero_are_octal_in_kubernetes_objects() {
     let job = format!("{JOB}{VOLUME}");
-    for (text, priority) in [(in_workload(&job), 10), (job, 0)] {
+    for text in [in_workload(&job), job] {
         let spec = read(text).unwrap().remove(0).workload.spec;
         let manifest = spec.manifest.unwrap().object();
         assert_eq!(manifest["spec"]["template"]["spec"]["volumes"][0]["configMap"]["defaultMode"], 0o400);
-        assert_eq!(spec.priority, priority);
     }
 }
 
@@ -99,7 +97,7 @@ fn what_an_api_server_would_reject_is_located() {
     let job = format!("{JOB}        env: [{{name: A, value: 1}}]\n");
     let error = "spec.template.spec.containers[0].env[0].value: Kubernetes needs text here: put the value in quotes";
     assert_eq!(read(job.clone()).unwrap_err(), [format!("m:11:25: {error}")]);
-    assert_eq!(read(in_workload(&job)).unwrap_err(), [format!("m:17:29: spec.manifest.{error}")]);
+    assert_eq!(read(in_workload(&job)).unwrap_err(), [format!("m:16:29: spec.manifest.{error}")]);
     assert!(read(job.replace("name: j", "name: j, annotations: {tidewater.dev/validate: 'false'}")).is_ok());
 }
 

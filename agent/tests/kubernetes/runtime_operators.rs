@@ -101,7 +101,7 @@ async fn ray_succeeds(client: &Client) -> anyhow::Result<()> {
     let job = say(client, &order, &kind, json!({"jobDeploymentStatus": "Running"})).await?;
     let spec = job.data.get("spec").context("a spec")?;
     // Fields that are missing in its definition would have been dropped.
-    ensure!(spec["jobId"] == order.attempt.to_string() && spec["submitterConfig"]["backoffLimit"] == 0, "{spec}");
+    ensure!(spec["jobId"] == order.attempt.to_string() && spec["submitterConfig"]["backoffLimit"] == 100, "{spec}");
     ensure!(spec["rayClusterSpec"]["workerGroupSpecs"][0]["maxReplicas"] == 1, "{spec}");
     ensure!(spec["rayClusterSpec"]["headGroupSpec"]["template"]["metadata"]["labels"]["tidewater.dev/group"] == "head");
     say(client, &order, &kind, json!({"jobDeploymentStatus": "Complete", "jobStatus": "SUCCEEDED"})).await?;

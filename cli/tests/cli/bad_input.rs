@@ -29,7 +29,7 @@ fn refused(args: &[&str], dir: &Path) -> String {
     assert_eq!((ran.code, ran.stdout.as_str()), (2, ""), "{ran:?}");
     // Only the fleet can tell that a GPU model does not exist.
     let is_about_models = |path: &str| path.ends_with("/clusters") && ran.stderr.contains("unknown GPU model");
-    assert!(fake.requests().iter().all(|request| is_about_models(&request.path)));
+    assert!(fake.requests().iter().all(|request| is_about_models(request.place())));
     ran.stderr
 }
 

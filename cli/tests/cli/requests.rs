@@ -63,11 +63,11 @@ fn what_stays_unavailable_is_told_in_the_servers_words() {
 
 #[test]
 fn a_server_is_left_alone_for_as_long_as_it_asks() {
-    for code in [429, 503] {
+    for (code, exit_code) in [(429, 1), (503, 4)] {
         let fake = Fake::start(move |_| Answer::Whole(code, vec!["retry-after: 30".into()], String::new()));
         // The next request would be due after the time limit.
         let ran = run(&fake.url, &["get", "--retry-for", "12s"]);
-        assert_eq!((ran.code, fake.requests().len()), (4, 1), "{ran:?}");
+        assert_eq!((ran.code, fake.requests().len()), (exit_code, 1), "{ran:?}");
     }
 }
 

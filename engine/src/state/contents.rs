@@ -23,6 +23,7 @@ const LEAST_BYTES: u64 = 4096;
 
 /// The stored contents.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Record)]
+#[n(name = "StoredContents")]
 pub struct Contents {
     by_namespace: BTreeMap<Namespace, Arc<NamespaceContents>>,
     /// The time of the next search for unused contents.

@@ -43,6 +43,7 @@ impl Mirror {
                 apply(&mut c.device_state, &d.device_state);
                 apply(&mut c.activity, &d.activity);
                 apply(&mut c.left_milli, &d.left_milli);
+                apply(&mut c.free_pods, &d.free_pods);
                 let mut row = 0usize;
                 for (gap, moved) in d.memory_moved_mib.gaps.iter().zip(&d.memory_moved_mib.values) {
                     row += *gap as usize;

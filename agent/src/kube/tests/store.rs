@@ -183,6 +183,8 @@ proptest! {
                         let takes = pod.takes.clone().unwrap().of(&node.offer.resource);
                         let gpus = PodGpus { attempt: pod.attempt, gpus: takes.gpus() as u16 };
                         sums.named.extend(pod.name.clone().map(|name| (*name, gpus)));
+                        sums.count += 1;
+                        pod.attempt.into_iter().for_each(|attempt| *sums.counts.entry(attempt).or_default() += 1);
                         match pod.attempt {
                             None => sums.others += takes,
                             Some(attempt) => *sums.attempts.entry(attempt).or_default() += takes,

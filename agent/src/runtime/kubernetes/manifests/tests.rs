@@ -141,10 +141,10 @@ fn a_workload_can_pin_its_pods_itself() {
         let made = of(&order("one", spec, &[("w", &[("n1", 1)])]), &settings()).unwrap();
         made.objects[0].object["spec"]["template"]["spec"]["affinity"]["nodeAffinity"].clone()
     };
-    let chosen = json!([{"key": "kubernetes.io/hostname", "operator": "In", "values": ["n1"]}]);
-    let required = json!({"nodeSelectorTerms": [{"matchExpressions": chosen}]});
+    let chosen = json!([{"key": "metadata.name", "operator": "In", "values": ["n1"]}]);
+    let required = json!({"nodeSelectorTerms": [{"matchFields": chosen}]});
     assert_eq!(affinity(true), json!({"requiredDuringSchedulingIgnoredDuringExecution": required}));
-    let preferred = json!([{"weight": 100, "preference": {"matchExpressions": chosen}}]);
+    let preferred = json!([{"weight": 100, "preference": {"matchFields": chosen}}]);
     assert_eq!(affinity(false), json!({"preferredDuringSchedulingIgnoredDuringExecution": preferred}));
 }
 
@@ -442,8 +442,11 @@ fn batch_whose_devices_claims_give_out() {
     // The affinity may also require these nodes.
     let pinned = KubernetesSettings { pin: Pin::Required, ..settings() };
     let made = Manifests::of(&order, &pinned, &with_devices(claimed("train")), None, PodSecurity::Usual).unwrap();
-    let (limits, labels) = asks(&made.samples[0].object["spec"]);
-    assert_eq!((limits, labels), (json!({}), vec![("kubernetes.io/hostname".to_owned(), json!(["n1", "n2"]))]));
+    let pod = &made.samples[0].object["spec"];
+    let terms = &pod["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]["nodeSelectorTerms"];
+    let named = |node| json!({"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]});
+    assert_eq!(*terms, json!([named("n1"), named("n2")]));
+    assert!(!pod["containers"][0]["resources"].to_string().contains("nvidia.com"), "{pod}");
     let ray = Manifests::of(&ray(), &settings(), &with_devices(claimed("train")), None, PodSecurity::Usual).unwrap();
     let job = ray.objects.iter().find(|m| m.kind == Kind::RayJob).unwrap();
     let group = &job.object["spec"]["rayClusterSpec"]["workerGroupSpecs"][0];

@@ -142,9 +142,9 @@ fn kuberays_cluster_gets_the_count_and_the_names_and_keeps_the_rest() {
     let preferred = |group: &Value| {
         let nodes = &group["template"]["spec"]["affinity"]["nodeAffinity"];
         let terms = nodes["preferredDuringSchedulingIgnoredDuringExecution"].as_array().unwrap().clone();
-        terms.iter().map(|term| term["preference"]["matchExpressions"][0]["values"].clone()).collect::<Vec<_>>()
+        terms.iter().map(|term| term["preference"]["matchFields"][0]["values"][0].clone()).collect::<Vec<_>>()
     };
-    assert_eq!(preferred(group), [json!(["n", "m"]), json!(["m"])], "where one is lacking comes first");
+    assert_eq!(preferred(group), ["n", "m", "m"], "where one is lacking comes first");
     assert_eq!(resized_cluster(grown.clone(), &want, &made), None, "it is so already");
     // The rest is unchanged: KubeRay's own additions, and the resource version that protects
     // changes of others.
@@ -158,7 +158,7 @@ fn kuberays_cluster_gets_the_count_and_the_names_and_keeps_the_rest() {
         resized_cluster(grown, &want, &laid_out(&shrunk.applied_to(&launched), SparkSubmitter::Operator)).unwrap();
     assert_eq!(shrunk["spec"]["workerGroupSpecs"][0]["replicas"], 2);
     assert_eq!(pods_named_for_deletion(&shrunk).collect::<Vec<_>>(), ["p2"]);
-    assert_eq!(preferred(&shrunk["spec"]["workerGroupSpecs"][0]), [json!(["n"])]);
+    assert_eq!(preferred(&shrunk["spec"]["workerGroupSpecs"][0]), ["n"]);
 }
 
 #[test]

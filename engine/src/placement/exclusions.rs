@@ -1,10 +1,11 @@
-//! Finds the taint, selector or extended resource that keeps a group from nodes where it would fit.
+//! Finds the taint, selector, extended resource or limit of pods that keeps a group from nodes where it would fit.
 
+use protocol::capacity::ANY_PODS;
 use protocol::kubernetes::Mismatch;
 use protocol::workload::GroupNeed;
 
 use super::clusters::TargetCluster;
-use super::free_resources::FreeResources;
+use super::free_resources::{FreeResources, PodSlots};
 use crate::capacity::NodeCapacity;
 use crate::state::reasons::ExcludedNodes;
 
@@ -19,13 +20,27 @@ pub(super) fn excluded_nodes(
     need: &GroupNeed,
     free: impl Fn(u32, &NodeCapacity) -> FreeResources,
 ) -> Option<ExcludedNodes> {
+    let is_wanted = |node: &NodeCapacity| {
+        let has_model = need.each.gpu_milli == 0 || node.sku.as_ref().is_some_and(|sku| need.accepts(sku));
+        has_model && need.zones.allow(node.zone.as_ref())
+    };
     let mismatches = (0u32..).zip(target.nodes()).filter_map(|(row, node)| {
         let mismatch = node.traits.as_ref()?.admits(need.constraints.as_deref()).err()?;
-        let has_model = need.each.gpu_milli == 0 || node.sku.as_ref().is_some_and(|sku| need.accepts(sku));
-        (has_model && need.zones.allow(node.zone.as_ref()) && free(row, node).holds(&need.each)).then_some(mismatch)
+        (is_wanted(node) && free(row, node).holds(&need.each)).then_some(mismatch)
     });
     let all: Vec<Mismatch<'_>> = mismatches.collect();
-    let cause = all.iter().find(|mismatch| matches!(mismatch, Mismatch::Taint(_))).or(all.first())?;
+    let Some(cause) = all.iter().find(|mismatch| matches!(mismatch, Mismatch::Taint(_))).or(all.first()) else {
+        let lacks_pods = |(row, node): &(u32, &NodeCapacity)| {
+            node.max_pods != ANY_PODS && is_wanted(node) && is_limited_by_pods(free(*row, node), need)
+        };
+        let nodes = (0u32..).zip(target.nodes()).filter(lacks_pods).count() as u32;
+        return (nodes > 0).then(|| ExcludedNodes { nodes, cause: "allow no more pods".into() });
+    };
     let nodes = all.iter().filter(|other| *other == cause).count() as u32;
     Some(ExcludedNodes { nodes, cause: cause.to_string().chars().take(MAX_CAUSE).collect() })
+}
+
+fn is_limited_by_pods(free: FreeResources, need: &GroupNeed) -> bool {
+    let fitting = free.members(&need.each);
+    fitting < FreeResources { pods: PodSlots::default(), ..free }.members(&need.each)
 }

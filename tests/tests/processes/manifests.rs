@@ -205,7 +205,7 @@ impl Scenario<'_> {
         );
         self.waits_for("intolerant", "sku=tpu:NoSchedule")?;
         self.submit(&[in_north(&job("second", "1s", pod))])?;
-        self.waits_for("second", "pod")?;
+        self.waits_for("second", "allow no more pods")?;
         self.cancel("first")?;
         self.ends("second", "Succeeded", &CLUSTERS[..1], TIMEOUT).map(drop)
     }

@@ -369,7 +369,7 @@ impl Scenario<'_> {
                 "pool": {"name": node, "generation": 1, "resourceSliceCount": 1},
             },
         });
-        let mut given = vec![namespace("crowded"), quota, slice];
+        let mut given = vec![namespace("crowded"), namespace("plain"), quota, slice];
         given
             .extend(["sparks", "dynamic"].into_iter().flat_map(|name| [namespace(name), account(name), binding(name)]));
         self.kubectl.give(&["create", "-f", "-"], &given)?;

@@ -155,9 +155,8 @@ fn check_values(manifest: &Value, errors: &mut Errors) {
     let (spec, path) = (&manifest["spec"], |pointer: &str| field_path(MANIFEST, pointer));
     errors.metadata(&path("/metadata"), &manifest["metadata"]);
     for pointer in pod_templates(manifest) {
-        // Spark fills in the image, and adds volumes.
-        let is_complete = manifest["kind"] != "SparkApplication";
-        pod::check(manifest.pointer(&pointer).unwrap_or(&Value::Null), &path(&pointer), is_complete, errors);
+        let (template, kind) = (manifest.pointer(&pointer).unwrap_or(&Value::Null), &manifest["kind"]);
+        pod::check(template, &path(&pointer), kind.as_str().unwrap_or_default(), errors);
     }
     if let Some(text) = spec["runtimeEnvYAML"].as_str().filter(|text| !text.trim().is_empty()) {
         let problem = match serde_saphyr::from_str_with_options(text, crate::source::lenient_options()) {

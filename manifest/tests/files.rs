@@ -102,6 +102,13 @@ fn what_an_api_server_would_reject_is_located() {
 }
 
 #[test]
+fn a_ray_pod_may_mount_a_volume_that_kuberay_adds() {
+    let pod = "{spec: {containers: [{name: c, image: ray, volumeMounts: [{name: ray-token, mountPath: /t}]}]}}";
+    let spec = format!("{{entrypoint: x, rayClusterSpec: {{headGroupSpec: {{template: {pod}}}}}}}");
+    read(format!("{{apiVersion: ray.io/v1, kind: RayJob, metadata: {{name: r}}, spec: {spec}}}")).unwrap();
+}
+
+#[test]
 fn a_model_is_known_if_a_driver_could_name_it_or_the_fleet_has_it() {
     let fleet = BTreeSet::from(["NVIDIA L20", "Z9000"].map(Sku::from_driver));
     let model = |name: &str| {

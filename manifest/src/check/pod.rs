@@ -11,9 +11,10 @@ use super::Errors;
 /// The resources without a domain. Huge pages come in addition.
 const RESOURCES: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
 
-/// Checks a template whose fields have the right types. If it `is_complete`, no controller adds
-/// images or volumes.
-pub(super) fn check(template: &Value, path: &str, is_complete: bool, errors: &mut Errors) {
+/// Checks a template whose fields have the right types. `kind` is that of its manifest.
+pub(super) fn check(template: &Value, path: &str, kind: &str, errors: &mut Errors) {
+    // Spark fills in names and images. Both operators add volumes, such as KubeRay's `ray-token`.
+    let (is_complete, has_all_volumes) = (kind != "SparkApplication", kind == "Job");
     errors.labels(&format!("{path}.metadata.labels"), &template["metadata"]["labels"]);
     let (spec, path) = (&template["spec"], format!("{path}.spec"));
     errors.labels(&format!("{path}.nodeSelector"), &spec["nodeSelector"]);
@@ -32,7 +33,7 @@ pub(super) fn check(template: &Value, path: &str, is_complete: bool, errors: &mu
         if is_complete && container["image"].as_str().is_none_or(|image| image.trim().is_empty()) {
             errors.add(format!("{path}.image"), "it is missing: name the container's image");
         }
-        check_mounts(container, &path, is_complete.then_some(&volumes), errors);
+        check_mounts(container, &path, has_all_volumes.then_some(&volumes), errors);
         check_container(container, &path, errors);
     }
     check_resources(spec, &path, errors);

@@ -17,5 +17,7 @@ ray.init()
 until = time.monotonic() + 60
 while len(ray.nodes()) < NODES and time.monotonic() < until:
     time.sleep(0.2)
+# The test deletes the submitter meanwhile.
+time.sleep(15)
 cubes = ray.get([cube.remote(number) for number in range(20)])
 print(f"CUBES {sum(cubes)} NODES {len(ray.nodes())} OF {os.environ.get('TIDEWATER_WORKLOAD')}")

@@ -65,7 +65,7 @@ fn check_submission(spec: &ManifestField<'_>, findings: &mut Findings) {
     let (mode, entrypoint) = (spec.get("submissionMode"), spec.get("entrypoint"));
     match mode.text(findings).unwrap_or(JOB_MODE) {
         INTERACTIVE_MODE => {
-            let id = spec.get("jobId").as_str().unwrap_or("NAME");
+            let id = spec.get("jobId").as_str().filter(|id| !id.is_empty()).unwrap_or("NAME");
             let warning = format!(
                 "the Ray cluster holds its resources until you have submitted a job to it and that has ended: run \
                  `tidewater dashboard NAME`, then `ray job submit --address URL --submission-id {id} -- COMMAND`"

@@ -149,6 +149,8 @@ impl Table {
         let first = !std::mem::replace(&mut self.kubernetes.has_all_nodes, true);
         if first {
             self.kubernetes.current = Some(now);
+            // The table gains the columns of Kubernetes nodes, which only a snapshot can transmit.
+            self.generation += 1;
         }
         gone.iter().for_each(|name| self.remove_kubernetes_node(name));
         for (node, pods) in nodes {

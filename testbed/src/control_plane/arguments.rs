@@ -100,6 +100,7 @@ fn api_server(
         .set("service-account-signing-key-file", files.at("service-accounts.key"))
         .set("service-cluster-ip-range", SERVICE_RANGE)
         .set("allow-privileged", "true")
+        .set("admission-control-config-file", files.at("admission.yaml"))
         // Tests send many requests at once. With the defaults of 400 and 200, some would get status
         // 429.
         .set("max-requests-inflight", "3000")

@@ -360,6 +360,15 @@ fn write_configurations(
 ) -> Result<(), CredentialsError> {
     let write = |name: &str, text: &str| credentials::write_private(&files.at(name), text);
     write("audit-policy.yaml", &audit::policy(settings.audit))?;
+    let pod_security = serde_json::json!({
+        "apiVersion": "pod-security.admission.config.k8s.io/v1", "kind": "PodSecurityConfiguration",
+        "defaults": {"enforce": settings.default_pod_security},
+    });
+    let admission = serde_json::json!({
+        "apiVersion": "apiserver.config.k8s.io/v1", "kind": "AdmissionConfiguration",
+        "plugins": [{"name": "PodSecurity", "configuration": pod_security}],
+    });
+    write("admission.yaml", &admission.to_string())?;
     write("kwok.yaml", crate::fake::STAGES)?;
     write("Corefile", &arguments::corefile(files, ports, link))?;
     let scheduler = serde_json::json!({

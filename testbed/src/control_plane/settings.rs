@@ -119,6 +119,8 @@ pub struct Settings {
     pub node: Option<NodeSettings>,
     /// The content of the audit log.
     pub audit: Audit,
+    /// The Pod Security Standard of namespaces without a label.
+    pub default_pod_security: &'static str,
     /// The lifetime of the processes.
     pub lifetime: Lifetime,
     /// The time limit for the start of each component.
@@ -134,6 +136,7 @@ impl Settings {
             components: vec![],
             node: None,
             audit: Audit::Changes,
+            default_pod_security: "privileged",
             lifetime: Lifetime::Ours,
             patience: Duration::from_secs(240),
         }

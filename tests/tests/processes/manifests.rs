@@ -11,7 +11,7 @@ use super::api::{Api, clusters_of, is_terminal, phase};
 use super::deploy::Kubectl;
 use super::environment::{TIMEOUT, TestEnvironment, wait_for};
 use super::federation::{CLUSTERS, Federation};
-use super::planes::{nothing_left, programs, runtime, with_h100_nodes};
+use super::planes::{gang, nothing_left, programs, runtime, with_h100_nodes};
 use super::program::CommandResult;
 use crate::TestResult;
 
@@ -23,8 +23,11 @@ const TPU: &str = "google.com/tpu";
 pub fn follow_kubernetes(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     let binaries = programs(&[Settings::with_fake_nodes("").tools(), vec![Tool::Kubectl]].concat())?;
     let runtime = runtime()?;
-    let start = |name: &str| with_h100_nodes(&binaries, Settings::with_fake_nodes(test_env.path(name)), 1);
-    let planes = [runtime.block_on(start("plane-north"))?, runtime.block_on(start("plane-south"))?];
+    let start = |name: &str, default_pod_security| {
+        let settings = Settings { default_pod_security, ..Settings::with_fake_nodes(test_env.path(name)) };
+        runtime.block_on(with_h100_nodes(&binaries, settings, 1))
+    };
+    let planes = [start("plane-north", "privileged")?, start("plane-south", "restricted")?];
     let mut federation = Federation::prepare(test_env, 1)?;
     federation.kubeconfigs = planes.iter().map(ControlPlane::kubeconfig).collect();
     federation.start_coordinator(1)?;
@@ -35,6 +38,8 @@ pub fn follow_kubernetes(test_env: &TestEnvironment) -> anyhow::Result<TestResul
     scene.companions_come_and_go()?;
     scene.a_deadline_is_final()?;
     scene.a_limit_range_decides()?;
+    scene.admission_decides()?;
+    scene.the_default_pod_security_is_met()?;
     scene.a_missing_account_leads_to_the_next_cluster()?;
     scene.an_exported_job_runs_again()?;
     scene.a_node_is_used_as_it_is_offered()?;
@@ -164,6 +169,50 @@ impl Scenario<'_> {
         ensure!(requests == json!({"cpu": "250m", "memory": "1Gi"}), "{requests}");
         self.north.run(&["delete", "limitrange", "small"])?;
         self.cancel("modest")
+    }
+
+    fn admission_decides(&self) -> anyhow::Result<()> {
+        let quota = core("ResourceQuota", "limited", json!({"spec": {"hard": {"limits.memory": "1Ti"}}}));
+        let of_policy = |kind: &str, spec: Value| json!({"apiVersion": "admissionregistration.k8s.io/v1", "kind": kind, "metadata": {"name": "p"}, "spec": spec});
+        let jobs =
+            json!({"apiGroups": ["batch"], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["jobs"]});
+        let rule =
+            json!({"expression": "!object.metadata.name.startsWith('denied')", "message": "ask the platform team"});
+        let rules = [
+            of_policy(
+                "ValidatingAdmissionPolicy",
+                json!({"matchConstraints": {"resourceRules": [jobs]}, "validations": [rule]}),
+            ),
+            of_policy("ValidatingAdmissionPolicyBinding", json!({"policyName": "p", "validationActions": ["Deny"]})),
+            quota,
+        ];
+        self.north.give(&["create", "-f", "-"], &rules)?;
+        let denied = job("denied", "1h", with_limits(json!({"memory": "1Gi"})));
+        wait_for("the policy and the quota to be in force", TIMEOUT, || {
+            let is_counted = self.north.get(&["resourcequota", "limited"])?["status"]["used"].is_object();
+            let tried = self.north.give(&["create", "--dry-run=server", "-f", "-"], std::slice::from_ref(&denied));
+            Ok((is_counted && tried.is_err()).then_some(()))
+        })?;
+        self.submit(&[in_north(&denied), in_north(&job("unlimited", "1h", json!({})))])?;
+        for (name, quoted) in [("denied", "ask the platform team"), ("unlimited", "must specify limits.memory")] {
+            let status = self.ends(name, "Failed", &CLUSTERS[..1], SOON)?;
+            ensure!(status.contains(quoted), "{status}");
+        }
+        self.north.give(&["delete", "-f", "-"], &rules).map(drop)
+    }
+
+    /// Runs generated pods in a namespace without a label, and in one that the agent creates.
+    fn the_default_pod_security_is_met(&self) -> anyhow::Result<()> {
+        for namespace in ["default", "new"] {
+            let mut workload = gang("strict", (1, 0));
+            workload["metadata"]["namespace"] = json!(namespace);
+            workload["spec"]["batch"]["groups"][0]["gpu"] = json!([]);
+            workload["spec"]["placement"] = json!({"clusters": {"avoid": [CLUSTERS[0]]}});
+            self.tidewater(&["submit", "--wait", "-f", &self.test_env.write("strict.yaml", &workload.to_string())?])?;
+        }
+        let labels = self.south.get(&["namespace", "new"])?["metadata"]["labels"].take();
+        ensure!(labels["pod-security.kubernetes.io/enforce"] == "restricted", "{labels}");
+        self.south.run(&["label", "namespace", "default", "pod-security.kubernetes.io/enforce=baseline"]).map(drop)
     }
 
     fn a_missing_account_leads_to_the_next_cluster(&self) -> anyhow::Result<()> {

@@ -1,6 +1,7 @@
 //! Tests of progress and failures that are derived from pods and owners.
 
 mod api_server;
+mod failure_classes;
 mod federations;
 mod lost_nodes;
 mod namespaces;

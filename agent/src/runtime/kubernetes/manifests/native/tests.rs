@@ -191,3 +191,23 @@ fn a_job_that_counts_no_completions_stays_so() {
         (&Value::Null, &Value::Null, &json!(2))
     );
 }
+
+#[test]
+fn only_sidecars_are_restarted() {
+    let mut object = job();
+    let pod = &mut object["spec"]["template"]["spec"];
+    pod["initContainers"][0]["restartPolicy"] = json!("Always");
+    pod["containers"][0]["restartPolicy"] = json!("OnFailure");
+    pod["containers"][0]["restartPolicyRules"] = json!([{"action": "Restart"}]);
+    let made = of(&ordered(object, &[("workers", &[("n1", 2)])]), &settings()).unwrap();
+    let pod = &made.samples[0].object["spec"];
+    assert_eq!(pod["initContainers"][0]["restartPolicy"], "Always");
+    assert!(!pod["containers"].to_string().contains("restartPolicy"), "{pod}");
+}
+
+#[test]
+fn pods_get_the_tolerations_of_the_settings() {
+    let settings = KubernetesSettings { tolerations: vec!["sku=gpu:NoSchedule".parse().unwrap()], ..settings() };
+    let tolerations = of(&a_job(), &settings).unwrap().samples[0].object["spec"]["tolerations"].to_string();
+    assert!(tolerations.contains("\"sku\"") && tolerations.contains("\"dedicated\""), "{tolerations}");
+}

@@ -1,0 +1,71 @@
+//! Tests of whose failure it is, where only a kubelet or an operator would produce the status.
+
+use super::*;
+
+const AT: &str = "2026-01-01T00:00:00Z";
+
+fn class_of(manifests: &Manifests, pods: Vec<Pod>, status: Value) -> Option<FailureClass> {
+    match progress::of(manifests, &objects(manifests, pods, status)) {
+        Progress::Ended(AttemptState::Failed { class, .. }) => Some(class),
+        _ => None,
+    }
+}
+
+#[test]
+fn a_pod_that_exceeds_its_own_limits_has_itself_to_blame() {
+    for (reason, message, class) in [
+        ("DeadlineExceeded", "Pod was active on the node longer than the specified deadline", FailureClass::User),
+        ("Evicted", "Container main exceeded its local ephemeral storage limit \"1Gi\". ", FailureClass::User),
+        (
+            "Evicted",
+            "Pod ephemeral local storage usage exceeds the total limit of containers 1Gi. ",
+            FailureClass::User,
+        ),
+        ("Evicted", "Usage of EmptyDir volume \"v\" exceeds the limit \"1Gi\". ", FailureClass::User),
+        ("Evicted", "The node was low on resource: ephemeral-storage. ", FailureClass::Infrastructure),
+    ] {
+        let pods = vec![pod("p0", "workers", json!({"phase": "Failed", "reason": reason, "message": message}))];
+        assert_eq!(class_of(&batch(1), pods, conditions("Failed", "BackoffLimitExceeded")), Some(class), "{message}");
+    }
+}
+
+#[test]
+fn a_ray_job_fails_by_itself_for_a_deadline_or_an_invalid_environment() {
+    for (status, reason) in [("Failed", "DeadlineExceeded"), ("ValidationFailed", "ValidationFailed")] {
+        let status = json!({"jobDeploymentStatus": status, "reason": reason});
+        assert_eq!(class_of(&ray(), vec![], status), Some(FailureClass::User), "{reason}");
+    }
+    let submitter = |n: usize| {
+        let mut submitter = pod(&format!("s{n}"), "", exited(1, "Error", AT));
+        submitter.metadata.labels = None;
+        submitter
+    };
+    let after = |failed: usize, job: &str| {
+        class_of(
+            &ray(),
+            (0..failed).map(submitter).collect(),
+            json!({"jobDeploymentStatus": "Running", "jobStatus": job}),
+        )
+    };
+    assert_eq!((after(2, ""), after(3, ""), after(3, "RUNNING")), (None, Some(FailureClass::User), None));
+}
+
+#[test]
+fn a_lost_spark_driver_is_a_failure_of_the_infrastructure() {
+    let failed = |message: &str| json!({"applicationState": {"state": "FAILED", "errorMessage": message}});
+    assert_eq!(class_of(&made(spark()), vec![], failed("driver pod not found")), Some(FailureClass::Infrastructure));
+    let mut deleted = pod("d", "driver", exited(143, "Error", AT));
+    deleted.metadata.deletion_timestamp = serde_json::from_value(json!(AT)).unwrap();
+    assert_eq!(class_of(&made(spark()), vec![deleted], failed("exit 143")), Some(FailureClass::Infrastructure));
+}
+
+#[test]
+fn a_missing_object_is_told_from_other_things_that_are_not_found() {
+    for message in [
+        "MountVolume.SetUp failed for volume \"v\" : secret \"token\" not found",
+        "0/3 nodes are available: persistentvolumeclaim \"data\" not found. preemption: 0/3 nodes are available",
+    ] {
+        assert!(failure::names_missing_object(message), "{message}");
+    }
+    assert!(!failure::names_missing_object("failed to pull image \"x\": not found"));
+}

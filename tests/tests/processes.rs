@@ -37,6 +37,7 @@ mod processes {
     pub mod manifests;
     pub mod native_ray;
     pub mod nodes;
+    pub mod operators;
     pub mod paths;
     pub mod pauses;
     pub mod planes;
@@ -58,8 +59,8 @@ use libtest_mimic::{Arguments, Completion, Failed, Trial};
 use processes::environment::TestEnvironment;
 use processes::{
     attempts, backup, bad_starts, certificates, commands, cordons, crashes, cut, damage, dashboard, demo, dev,
-    exhausted, failover, histories, install, kubernetes, large, leadership, ledger, manifests, nodes, paths, pauses,
-    program, readme, real_node, rights, shares, tokens, upgrades, users,
+    exhausted, failover, histories, install, kubernetes, large, leadership, ledger, manifests, nodes, operators, paths,
+    pauses, program, readme, real_node, rights, shares, tokens, upgrades, users,
 };
 use testbed::images::program::PackError;
 use testbed::{BuildError, ImageError, MissingPrerequisite};
@@ -144,6 +145,9 @@ const TESTS: &[(&str, Test)] = &[
     ("large::a_thousand_nodes_run_each_workload_once", large::of_a_thousand_nodes),
 ];
 
+/// Tests that run only with `--ignored`, before a release.
+const BEFORE_RELEASE: &[(&str, Test)] = &[("operators::decide_how_jobs_end", operators::decide_ends)];
+
 fn main() -> ExitCode {
     let mut arguments = Arguments::from_args();
     // Each test starts several processes. More tests at once would only overload the machine.
@@ -154,7 +158,9 @@ fn main() -> ExitCode {
         eprintln!("{error:#}");
         return ExitCode::FAILURE;
     }
-    let trials = TESTS.iter().map(|(name, test)| Trial::ignorable_test(*name, move || run(name, *test))).collect();
+    let trial = |(name, test): &'static (&str, Test)| Trial::ignorable_test(*name, move || run(name, *test));
+    let before_release = BEFORE_RELEASE.iter().map(|test| trial(test).with_ignored_flag(true));
+    let trials = TESTS.iter().map(trial).chain(before_release).collect();
     libtest_mimic::run(&arguments, trials).exit_code()
 }
 

@@ -75,15 +75,24 @@ pub enum TestResult {
 
 type Test = fn(&TestEnvironment) -> anyhow::Result<TestResult>;
 
-// The longest tests come first, so that others run beside all of them.
+// The longest tests come first, so that others run beside all of them. Tests that mostly wait stand
+// between those with Kubernetes clusters, so that only two of the latter run at once.
 const TESTS: &[(&str, Test)] = &[
     ("real_node::ray_spark_and_batch_run_once_and_say_what_they_computed", real_node::frameworks),
     ("leadership::moves_between_an_agents_replicas_and_nothing_is_lost_or_run_twice", leadership::moves),
-    ("readme::takes_two_kubeconfigs_to_a_federation_as_it_is_written", readme::as_written),
-    ("install::the_manifests_make_a_federation_that_runs_jobs_though_a_replica_moves", install::as_it_is),
     ("cut::of_a_living_agent_moves_what_may_move_and_keeps_what_waits", cut::of_a_living_agent),
-    ("rights::the_agent_needs_all_that_it_is_granted_and_no_more", rights::all_and_no_more),
+    ("failover::of_a_cluster_that_is_cut_off_never_runs_anything_twice", failover::of_a_cluster_that_is_cut_off),
+    ("backup::restored_while_jobs_run_starts_nothing_twice_and_ends_nothing", backup::restored_while_jobs_run),
+    ("backup::of_new_coordinators_lets_them_take_over_what_runs", backup::of_new_coordinators),
+    ("readme::takes_two_kubeconfigs_to_a_federation_as_it_is_written", readme::as_written),
+    ("cordons::a_drained_cluster_gives_what_runs_there_to_the_other", cordons::drained_and_removed),
     ("demo::ends_well_and_leaves_nothing", demo::plain),
+    ("demo::ends_well_though_its_leader_is_killed", demo::chaos),
+    ("pauses::an_agent_stopped_beyond_its_lease_is_lost_and_returns", pauses::agent),
+    ("nodes::stream_what_they_measure_and_are_stale_while_they_are_silent", nodes::stream),
+    ("upgrades::replace_coordinators_one_by_one_while_a_workload_runs", upgrades::one_by_one),
+    ("rights::the_agent_needs_all_that_it_is_granted_and_no_more", rights::all_and_no_more),
+    ("install::the_manifests_make_a_federation_that_runs_jobs_though_a_replica_moves", install::as_it_is),
     ("dev::runs_workloads_and_answers_every_command", dev::answers),
     ("dev::ends_on_sigterm_with_stubborn_workloads_and_takes_up_its_records_again", dev::ends_and_comes_back),
     ("dev::ends_on_a_signal_while_it_starts", dev::ends_while_starting),
@@ -93,7 +102,6 @@ const TESTS: &[(&str, Test)] = &[
     ("bad_starts::roles_name_what_they_cannot_have", bad_starts::roles),
     ("bad_starts::a_full_disk_is_told", bad_starts::full_disk),
     ("ledger::the_check_finds_what_ran_twice_or_not_at_all", ledger::finds_faults),
-    ("demo::ends_well_though_its_leader_is_killed", demo::chaos),
     ("crashes::coordinators_killed_at_random_moments_lose_and_double_nothing", crashes::coordinators),
     ("crashes::agents_killed_at_random_moments_lose_and_double_nothing", crashes::agents),
     ("crashes::everything_killed_at_once_loses_and_doubles_nothing", crashes::everything),
@@ -110,31 +118,24 @@ const TESTS: &[(&str, Test)] = &[
     ("attempts::never_run_twice_where_two_agents_have_one_identity", attempts::two_agents_of_one_cluster),
     ("attempts::survive_a_full_disk_under_their_agent", attempts::full_disk),
     ("pauses::a_leader_stopped_for_5_s_costs_nothing_but_time", pauses::leader),
-    ("pauses::an_agent_stopped_beyond_its_lease_is_lost_and_returns", pauses::agent),
-    ("failover::of_a_cluster_that_is_cut_off_never_runs_anything_twice", failover::of_a_cluster_that_is_cut_off),
     ("paths::that_change_cost_a_connection_and_nothing_else", paths::changed),
     ("exhausted::files_and_memory_of_one_process_lose_and_double_nothing", exhausted::files_and_memory),
     ("pauses::everything_stopped_for_12_s_goes_on", pauses::everything),
-    ("upgrades::replace_coordinators_one_by_one_while_a_workload_runs", upgrades::one_by_one),
     ("damage::a_coordinator_that_lost_its_disk_copies_the_others", damage::lost),
     ("damage::a_shortened_log_is_mended_whole_or_refused", damage::shortened),
     ("damage::a_flipped_bit_is_never_served", damage::flipped),
     ("damage::a_flipped_bit_of_an_agents_journal_starts_nothing_twice", damage::journal),
-    ("backup::restored_while_jobs_run_starts_nothing_twice_and_ends_nothing", backup::restored_while_jobs_run),
-    ("backup::of_new_coordinators_lets_them_take_over_what_runs", backup::of_new_coordinators),
     ("certificates::an_agent_cannot_say_that_it_is_another_cluster", certificates::other_cluster),
     ("certificates::a_replica_of_another_authority_is_not_let_in", certificates::other_authority),
     ("certificates::a_replica_with_anothers_certificate_does_not_start", certificates::other_replica),
     ("certificates::a_revoked_agent_is_out_until_it_has_a_new_key", certificates::revoked),
     ("users::of_jobs_can_t_use_each_others_files_and_environment", users::separated),
-    ("nodes::stream_what_they_measure_and_are_stale_while_they_are_silent", nodes::stream),
     ("nodes::of_which_a_gpu_fails_are_named_as_the_cause", nodes::fault),
     ("nodes::are_told_why_they_are_not_let_in", nodes::refused),
     ("nodes::of_one_name_do_not_speak_both", nodes::twins),
     ("commands::bad_input_is_answered_with_place_and_cure", commands::bad_input),
     ("commands::a_log_is_followed_while_the_leader_is_killed", commands::followed_through_a_kill),
     ("dashboard::shows_the_pages_of_real_ray_and_spark_while_they_live", dashboard::of_ray_and_spark),
-    ("cordons::a_drained_cluster_gives_what_runs_there_to_the_other", cordons::drained_and_removed),
     ("kubernetes::workloads_run_once_in_two_clusters_though_an_agent_is_killed", kubernetes::placed_once),
     ("manifests::mean_what_they_mean_in_kubernetes", manifests::follow_kubernetes),
     ("rights::the_check_finds_what_is_missing_and_what_is_spare", rights::finds_faults),
@@ -151,7 +152,7 @@ const BEFORE_RELEASE: &[(&str, Test)] = &[("operators::decide_how_jobs_end", ope
 fn main() -> ExitCode {
     let mut arguments = Arguments::from_args();
     // Each test starts several processes. More tests at once would only overload the machine.
-    arguments.test_threads.get_or_insert(2);
+    arguments.test_threads.get_or_insert(3);
     if !arguments.list
         && let Err(error) = program::build()
     {

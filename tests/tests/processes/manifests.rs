@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use serde_json::{Value, json};
-use testbed::{ControlPlane, FakeNodes, Settings, Tool};
+use testbed::{Binaries, ControlPlane, FakeNodes, Image, Images, NodeSettings, Settings, Tool, node};
 
 use super::api::{Api, clusters_of, is_terminal, phase};
 use super::deploy::Kubectl;
@@ -28,13 +28,7 @@ pub fn follow_kubernetes(test_env: &TestEnvironment) -> anyhow::Result<TestResul
         runtime.block_on(with_h100_nodes(&binaries, settings, 1))
     };
     let planes = [start("plane-north", "privileged")?, start("plane-south", "restricted")?];
-    let mut federation = Federation::prepare(test_env, 1)?;
-    federation.kubeconfigs = planes.iter().map(ControlPlane::kubeconfig).collect();
-    federation.start_coordinator(1)?;
-    (0..CLUSTERS.len()).try_for_each(|place| federation.start_agent(place))?;
-    CLUSTERS.iter().try_for_each(|name| federation.until_cluster(name, "Ready"))?;
-    let (north, south) = (Kubectl::of(test_env, &binaries, &planes[0])?, Kubectl::of(test_env, &binaries, &planes[1])?);
-    let scene = Scenario { test_env, api: federation.another_api()?, north, south };
+    let (mut federation, scene) = Scenario::start(test_env, &binaries, &planes)?;
     scene.companions_come_and_go()?;
     scene.a_deadline_is_final()?;
     scene.a_limit_range_decides()?;
@@ -46,6 +40,45 @@ pub fn follow_kubernetes(test_env: &TestEnvironment) -> anyhow::Result<TestResul
     planes.iter().try_for_each(|plane| nothing_left(&runtime, plane))?;
     federation.stop()?;
     planes.into_iter().for_each(ControlPlane::stop);
+    Ok(TestResult::Passed)
+}
+
+/// A job whose Secret or volume claim is missing tries the other cluster. Only a real kubelet reports a
+/// missing Secret, so the first cluster has one.
+pub fn missing_objects(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
+    node::check()?;
+    let real =
+        Settings::with_real_node(test_env.path("plane-north"), NodeSettings::new(Images::provide(&[], &|_| {})?));
+    let fake = Settings::with_fake_nodes(test_env.path("plane-south"));
+    let (binaries, runtime) = (programs(&[real.tools(), fake.tools(), vec![Tool::Kubectl]].concat())?, runtime()?);
+    let planes = [
+        runtime.block_on(ControlPlane::start(&binaries, real))?,
+        runtime.block_on(with_h100_nodes(&binaries, fake, 1))?,
+    ];
+    let (mut federation, scene) = Scenario::start(test_env, &binaries, &planes)?;
+    scene.south.run(&["create", "secret", "generic", "key", "--from-literal=key=42"])?;
+    let with = |name: &str, fields: Value, volumes: Value| {
+        let mut container = json!({"name": "main", "image": Image::Batch.reference(), "imagePullPolicy": "Never"});
+        container["resources"] = json!({"requests": {"cpu": "100m", "memory": "64Mi"}});
+        container
+            .as_object_mut()
+            .into_iter()
+            .for_each(|all| all.extend(fields.as_object().cloned().unwrap_or_default()));
+        let job = job(name, "1s", json!({"containers": [container], "volumes": volumes}));
+        placed(&job, &json!({"clusters": {"prefer": [CLUSTERS[0]]}}))
+    };
+    let mounted = json!({"volumeMounts": [{"name": "v", "mountPath": "/v"}]});
+    scene.submit(&[
+        with("variable", json!({"envFrom": [{"secretRef": {"name": "key"}}]}), json!([])),
+        with("file", mounted.clone(), json!([{"name": "v", "secret": {"secretName": "key"}}])),
+        with("claim", mounted, json!([{"name": "v", "persistentVolumeClaim": {"claimName": "corpus"}}])),
+    ])?;
+    scene.ends("variable", "Succeeded", &CLUSTERS, TIMEOUT * 2)?;
+    scene.ends("file", "Succeeded", &CLUSTERS, TIMEOUT * 2)?;
+    let status = scene.ends("claim", "Failed", &CLUSTERS, TIMEOUT * 2)?;
+    ensure!(status.contains("corpus"), "{status}");
+    federation.stop()?;
+    planes.into_iter().try_for_each(|plane| plane.end().map(drop))?;
     Ok(TestResult::Passed)
 }
 
@@ -90,7 +123,24 @@ fn core(kind: &str, name: &str, mut fields: Value) -> Value {
     fields
 }
 
-impl Scenario<'_> {
+impl<'a> Scenario<'a> {
+    /// Starts a federation of two clusters.
+    fn start(
+        test_env: &'a TestEnvironment,
+        binaries: &Binaries,
+        planes: &[ControlPlane; 2],
+    ) -> anyhow::Result<(Federation<'a>, Self)> {
+        let mut federation = Federation::prepare(test_env, 1)?;
+        federation.kubeconfigs = planes.iter().map(ControlPlane::kubeconfig).collect();
+        federation.start_coordinator(1)?;
+        (0..CLUSTERS.len()).try_for_each(|place| federation.start_agent(place))?;
+        CLUSTERS.iter().try_for_each(|name| federation.until_cluster(name, "Ready"))?;
+        let (north, south) =
+            (Kubectl::of(test_env, binaries, &planes[0])?, Kubectl::of(test_env, binaries, &planes[1])?);
+        let api = federation.another_api()?;
+        Ok((federation, Self { test_env, api, north, south }))
+    }
+
     fn tidewater(&self, arguments: &[&str]) -> anyhow::Result<CommandResult> {
         self.test_env.run(&[&["--server", &self.api.places().join(",")], arguments].concat())?.with_code(0)
     }

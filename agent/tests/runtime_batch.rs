@@ -2,6 +2,8 @@
 #![allow(clippy::unwrap_used)]
 
 mod runtime_support;
+#[path = "runtime_batch/stops.rs"]
+mod stops;
 
 use agent::runtime::{Devices, Runtime};
 use protocol::control::AttemptState;
@@ -158,7 +160,7 @@ async fn a_stop_ends_daemons_that_ignore_it_and_says_stopped_only_once_all_are_g
     eventually("the daemon runs", || daemon.exists()).await;
     assert!(alive(attempt).len() >= 2);
     rig.runtime.stop(attempt, 300).await.unwrap();
-    assert_eq!(rig.ended().await, AttemptState::Stopped);
+    assert_eq!(rig.ended().await, AttemptState::killed());
     assert_eq!(alive(attempt), Vec::<i32>::new());
 }
 

@@ -96,6 +96,9 @@ impl Admission {
     fn complete(&mut self, namespace: &Namespace, spec: &mut WorkloadSpec) -> Vec<SpecError> {
         let (Some(seen), Some(manifest)) = (&self.seen, &mut spec.manifest) else { return vec![] };
         let mut warnings = manifest.complete(self.api.settings().default_requests);
+        if seen.state.level < Level(4) {
+            manifest.for_level_3();
+        }
         if seen.state.level < Level(3) {
             manifest.for_level_2();
         }

@@ -147,6 +147,12 @@ fn attempt(workload: &Workload, attempt: &Attempt) -> AttemptStatus {
             Some(AttemptState::Succeeded) => Some(0),
             _ => None,
         },
+        stop: attempt.stop.zip(attempt.stopping.as_ref()).map(|((_, cause), stopping)| protocol::api::StopStatus {
+            requested_by: words::requester(cause, &stopping.by),
+            requested_at: words::timestamp(stopping.at),
+            grace_period: workload.grace_period(attempt),
+            killed: stopping.was_killed,
+        }),
     }
 }
 

@@ -71,6 +71,19 @@ pub fn attempt(attempt: &Attempt) -> String {
     }
 }
 
+/// Names who requested a stop. `by` is the detail that the state has for this cause.
+pub fn requester(cause: StopCause, by: &str) -> String {
+    match (cause, by) {
+        (StopCause::Cancelled, "") => "a user".into(),
+        (StopCause::Cancelled, user) => format!("user {user}"),
+        (StopCause::Preempted, workload) => format!("preemption for {workload}"),
+        (StopCause::Drained, "") => "the drain of its cluster".into(),
+        (StopCause::Drained, reason) => format!("the drain of its cluster ({reason})"),
+        (StopCause::Idle, _) => "its idleTimeout".into(),
+        (StopCause::Orphaned, _) => "the coordinator".into(),
+    }
+}
+
 fn stop_cause(cause: StopCause) -> &'static str {
     match cause {
         StopCause::Cancelled => "cancelled",

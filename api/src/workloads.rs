@@ -8,6 +8,7 @@ use axum::extract::{Path, Query, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use engine::commands::{Command, DeletionTarget, Outcome, Refusal};
+use engine::level::Level;
 use engine::plan;
 use engine::state::WorkloadRecord;
 use manifest::Entry;
@@ -35,6 +36,8 @@ const FIRST_RETRY_DELAY: Duration = Duration::from_millis(5);
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The most characters of a warning in a header. Warnings quote manifests, and clients limit headers.
 const MAX_WARNING_LENGTH: usize = 2048;
+/// The longest name of a user, in bytes.
+const MAX_USER: usize = 256;
 
 /// Parses the namespace and name in a path.
 ///
@@ -91,8 +94,10 @@ pub async fn create(
     let spec = Box::new(std::mem::take(&mut object.spec));
     let command = Command::Submit { key: key.clone(), uid, spec };
     let (about, reasons) = (Arc::new(key.clone()), dry_run.cache(api.reasons()));
-    let look = move |outcome: &Outcome, view: &View<'_>| (outcome.clone(), submitted(view, &reasons, &about, uid));
-    let (outcome, copy) = match submit(&api, dry_run, &command, look).await {
+    let look = move |outcome: &Outcome, view: &View<'_>| {
+        (outcome.clone(), submitted(view, &reasons, &about, uid), view.state.grace_period_warning(&about))
+    };
+    let (outcome, copy, shortened) = match submit(&api, dry_run, &command, look).await {
         Ok(result) => result,
         Err(ApiError::AlreadyExists(text)) => {
             return Err(name_taken(&api, &key, text).await);
@@ -103,6 +108,7 @@ pub async fn create(
         Outcome::Submitted { version, existed } => (version, existed),
         other => return Err(ApiError::Unavailable(format!("unexpected result of a submission: {other:?}"))),
     };
+    all_warnings.extend(shortened);
     let (found, warnings) = copy.unzip();
     let warnings = match warnings {
         Some(Warnings::Known(warnings)) => warnings,
@@ -193,14 +199,24 @@ pub(super) fn warning_headers(warnings: &[String]) -> HeaderMap {
     headers
 }
 
-/// `POST …/namespaces/{ns}/workloads/{name}/cancel`
+/// `POST …/namespaces/{ns}/workloads/{name}/cancel?now=true&user=NAME`
 pub async fn cancel(
     State(api): State<Api>,
     Path(path): Path<(String, String)>,
+    Query(params): Query<Params>,
     dry_run: DryRun,
 ) -> Result<Json<WorkloadObject>, ApiError> {
-    let key = key(path)?;
-    let left = end(&api, dry_run, &Command::Cancel { key: key.clone() }, &key).await?;
+    let (key, is_immediate) = (key(path)?, params.switch("now")?);
+    let user = params.text("user").unwrap_or_default().to_owned();
+    if user.len() > MAX_USER || user.chars().any(char::is_control) {
+        return Err(ApiError::Malformed(format!("parameter user: write one line of at most {MAX_USER} bytes")));
+    }
+    // The user's name is not worth an error while an upgrade is unfinished.
+    let command = match is_immediate || api.read(Consistency::Stale, |view| view.state.level >= Level(4)).await? {
+        true => Command::CancelBy { key: key.clone(), user, is_immediate },
+        false => Command::Cancel { key: key.clone() },
+    };
+    let left = end(&api, dry_run, &command, &key).await?;
     left.map(Json).ok_or_else(|| no_workload(&key))
 }
 

@@ -124,7 +124,7 @@ impl Federation {
     /// Starts the agents of all clusters, and waits until workloads can be placed on each.
     pub async fn start_agents(&mut self) -> Result<()> {
         self.start_agents_of(CLUSTERS.len(), |_, command| {
-            command.arg("--end-attempts");
+            command.args(["--end-attempts", "--job-users", "agent"]);
         })
         .await
     }

@@ -14,6 +14,7 @@ mod etcd;
 mod failover;
 mod federation;
 mod footprint;
+mod grace;
 mod ingest;
 mod jobs;
 mod load;
@@ -58,6 +59,8 @@ enum Name {
     Records,
     /// Waits of the jobs in the Philly trace, by policy
     Waits,
+    /// Work that preempted training loops and a Ray Train job lose
+    Grace,
 }
 
 /// Runs a benchmark, prints a table and, as the last line, a JSON object.
@@ -97,6 +100,7 @@ fn main() -> ExitCode {
         Name::AgentScale => agent_scale::run(args.quick),
         Name::Dispatch => dispatch::run(args.quick),
         Name::StartLatency => start_latency::run(args.quick),
+        Name::Grace => grace::run(args.quick),
         Name::Records => records::run(args.quick),
         Name::Waits => waits::run(args.quick, args.save),
     };

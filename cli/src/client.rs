@@ -248,9 +248,12 @@ impl Client {
     }
 
     /// Cancels a workload and returns its record.
-    pub async fn cancel(&self, key: &WorkloadKey) -> Result<Value, ClientError> {
+    pub async fn cancel(&self, key: &WorkloadKey, is_immediate: bool) -> Result<Value, ClientError> {
         let path = [&workload_path(key)[..], &["cancel"]].concat();
-        self.request(Method::POST, &path, &[], None).await?.read()
+        let mut query = vec![];
+        query.extend(is_immediate.then(|| ("now", "true".to_owned())));
+        query.extend(std::env::var("USER").ok().map(|user| ("user", user)));
+        self.request(Method::POST, &path, &query, None).await?.read()
     }
 
     /// Cancels a workload and deletes its record. Returns the server's response, if there was one.

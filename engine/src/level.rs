@@ -17,6 +17,7 @@
 //! | | | lists of submissions; decisions count the clusters that they don't name |
 //! | 3 | 0.2.0 | manifests that autoscale, tolerate taints or come with other objects; `placement.clusters` |
 //! | | | other clusters are tried for missing objects; a limit on all free retries |
+//! | 4 | 0.2.0 | grace periods of workloads and pools; records of stops; `cancel --now` |
 
 use std::fmt;
 
@@ -32,7 +33,7 @@ impl Level {
     /// The first level.
     pub const FIRST: Self = Self(1);
     /// The highest level that this release supports.
-    pub const LATEST: Self = Self(3);
+    pub const LATEST: Self = Self(4);
 }
 
 impl Default for Level {

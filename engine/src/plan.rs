@@ -9,6 +9,7 @@ mod explain;
 mod gangs;
 mod idle;
 mod pools;
+mod stops;
 mod warnings;
 
 use std::collections::BTreeMap;

@@ -27,6 +27,7 @@ mod queue_entry;
 pub mod reasons;
 pub(crate) mod recently_ended;
 mod restored;
+mod stopping;
 mod timeline;
 pub mod usage;
 mod workload;
@@ -62,6 +63,7 @@ pub use indices::QueueKey;
 pub use listing::{WorkloadRecord, WorkloadRecords, stored_size};
 pub(crate) use queue_entry::{EquivalenceClass, QueueEntry};
 pub use restored::{InDoubtWorkload, RestoreStatus, Restored, SKIPPED_ENTRIES, Stray, UnknownAttempt};
+pub use stopping::Stopping;
 pub use timeline::{PreemptionReason, TimelineEntry, TimelineEvent};
 pub use workload::{KEPT_ATTEMPTS, KEPT_TIMELINE_ENTRIES, Workload};
 
@@ -109,7 +111,7 @@ pub struct State {
     pub level: Level,
     /// Counts [`crate::commands::next`].
     #[cfg(feature = "planted")]
-    #[n(1000, default, level = 4)]
+    #[n(1000, default, level = 5)]
     pub rehearsals: u64,
     /// The restore from which this state comes, if any. It is critical: an earlier version would
     /// ignore it, and start workloads again that have run since the backup.

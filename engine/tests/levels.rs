@@ -17,7 +17,7 @@ use record::Record;
 use crate::support::histories::History;
 use crate::support::operations::{draining, lending, stretching};
 
-const LEVELS: [Level; 3] = [Level(1), Level(2), Level(3)];
+const LEVELS: [Level; 4] = [Level(1), Level(2), Level(3), Level(4)];
 /// The number of commands between two hashes.
 const EVERY: usize = 10;
 

@@ -130,6 +130,23 @@ pub struct AttemptStatus {
     /// The exit code, if there was one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<i32>,
+    /// Its stop, if one was requested.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stop: Option<StopStatus>,
+}
+
+/// The stop of an attempt.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct StopStatus {
+    /// The user, workload or rule that requested it, as text.
+    pub requested_by: String,
+    /// RFC 3339. The stop took until the attempt's `endedAt`.
+    pub requested_at: String,
+    /// The longest time that a member had to exit.
+    pub grace_period: crate::resources::Span,
+    /// True if a member had not exited by then, and was killed.
+    pub killed: bool,
 }
 
 /// A change in a workload's history.

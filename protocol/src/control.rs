@@ -122,7 +122,7 @@ pub struct StopOrder {
     pub attempt: AttemptId,
     /// The reason.
     pub cause: StopCause,
-    /// The time between SIGTERM and SIGKILL, in ms.
+    /// The longest time between SIGTERM and SIGKILL, in ms. Members may have shorter grace periods.
     pub grace_ms: u64,
 }
 
@@ -188,7 +188,21 @@ const UNCONFIRMED_END: &str = "proof that it has ended: ";
 /// don't know it see an ordinary failure of the workload.
 const MISSING_OBJECT: &str = "missing in this cluster: ";
 
+/// The message of [`AttemptState::killed`]. Must not change, for the same reason. Releases that don't know
+/// it ignore it, like any failure of an attempt that they have stopped.
+const KILLED: &str = "it was killed at the end of its grace period";
+
 impl AttemptState {
+    /// Returns the state of an attempt that was stopped, and did not exit within its grace period.
+    pub fn killed() -> Self {
+        AttemptState::Failed { class: FailureClass::Infrastructure, message: KILLED.to_owned(), exit_code: None }
+    }
+
+    /// Returns true for [`Self::killed`].
+    pub fn is_killed(&self) -> bool {
+        matches!(self, AttemptState::Failed { class: FailureClass::Infrastructure, message, .. } if message == KILLED)
+    }
+
     /// Returns the failure of an attempt that uses an object which its cluster doesn't have, such as a Secret.
     /// Another cluster may have it.
     pub fn missing_object(message: &str) -> Self {

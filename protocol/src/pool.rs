@@ -12,7 +12,7 @@ use record::Record;
 use serde::{Deserialize, Serialize, de};
 
 use crate::ids::{Namespace, PoolName};
-use crate::resources::{BadAmount, Cpu, Gpus, Memory};
+use crate::resources::{BadAmount, Cpu, Gpus, Memory, Span};
 use crate::sku::Sku;
 use crate::workload::SpecError;
 
@@ -434,6 +434,10 @@ pub struct PoolSpec {
     /// Its access rules.
     #[serde(default, skip_serializing_if = "is_default")]
     pub access: Access,
+    /// The longest grace period of workloads in it and below it. Longer ones are shortened.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[n(5, default, level = 4)]
+    pub max_grace_period: Option<Span>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

@@ -4,6 +4,7 @@
 mod check;
 mod clusters;
 mod companions;
+mod grace;
 mod models;
 mod native;
 mod placement;
@@ -26,6 +27,7 @@ use crate::sku::Sku;
 
 pub use clusters::ClusterSpec;
 pub use companions::{Companion, CompanionKind, MAX_COMPANION_BYTES, MAX_COMPANIONS, companions_too_large};
+pub use grace::{GRACE_PERIOD, GRACE_VARIABLE, MAX_GRACE_PERIOD};
 pub use native::{
     DEFAULT_REQUESTS_ANNOTATION, DefaultRequests, INTERACTIVE_MODE, MAX_NATIVE, NativeGang, NativeManifest, POOL_LABEL,
     PRIORITY_ANNOTATION, QUEUE_LABEL, field_path, is_native, memory_beside_heap, native_kind, pod_templates,
@@ -134,6 +136,11 @@ pub struct WorkloadSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[n(21, default, level = 3)]
     pub objects: Vec<Companion>,
+    /// The time that its members have to save their work and exit when it is stopped. By default
+    /// each member of a manifest has its `terminationGracePeriodSeconds`, and others have 30 seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[n(22, default, level = 4)]
+    pub grace_period: Option<Span>,
 }
 
 /// The reaction to a loss of contact with a workload's cluster.

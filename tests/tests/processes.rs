@@ -27,6 +27,7 @@ mod processes {
     pub mod federation;
     pub mod fenced;
     pub mod gpus;
+    pub mod grace;
     pub mod histories;
     pub mod install;
     pub mod kubernetes;
@@ -59,8 +60,8 @@ use libtest_mimic::{Arguments, Completion, Failed, Trial};
 use processes::environment::TestEnvironment;
 use processes::{
     attempts, backup, bad_starts, certificates, commands, cordons, crashes, cut, damage, dashboard, demo, dev,
-    exhausted, failover, histories, install, kubernetes, large, leadership, ledger, manifests, nodes, operators, paths,
-    pauses, program, readme, real_node, rights, shares, tokens, upgrades, users,
+    exhausted, failover, grace, histories, install, kubernetes, large, leadership, ledger, manifests, nodes, operators,
+    paths, pauses, program, readme, real_node, rights, shares, tokens, upgrades, users,
 };
 use testbed::images::program::PackError;
 use testbed::{BuildError, ImageError, MissingPrerequisite};
@@ -85,6 +86,7 @@ const TESTS: &[(&str, Test)] = &[
     ("backup::restored_while_jobs_run_starts_nothing_twice_and_ends_nothing", backup::restored_while_jobs_run),
     ("backup::of_new_coordinators_lets_them_take_over_what_runs", backup::of_new_coordinators),
     ("readme::takes_two_kubeconfigs_to_a_federation_as_it_is_written", readme::as_written),
+    ("grace::a_preempted_job_resumes_where_it_stopped", grace::of_processes),
     ("cordons::a_drained_cluster_gives_what_runs_there_to_the_other", cordons::drained_and_removed),
     ("demo::ends_well_and_leaves_nothing", demo::plain),
     ("demo::ends_well_though_its_leader_is_killed", demo::chaos),
@@ -147,7 +149,12 @@ const TESTS: &[(&str, Test)] = &[
 ];
 
 /// Tests that run only with `--ignored`, before a release.
-const BEFORE_RELEASE: &[(&str, Test)] = &[("operators::decide_how_jobs_end", operators::decide_ends)];
+const BEFORE_RELEASE: &[(&str, Test)] = &[
+    ("operators::decide_how_jobs_end", operators::decide_ends),
+    ("manifests::with_missing_objects_try_the_next_cluster", manifests::missing_objects),
+    ("grace::ray_and_spark_save_as_processes", grace::of_frameworks),
+    ("grace::jobs_save_in_pods", grace::in_pods),
+];
 
 fn main() -> ExitCode {
     let mut arguments = Arguments::from_args();

@@ -4,16 +4,17 @@
 //! can't be started again.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use super::notice::Notice;
 use super::plan::{Plan, Process, Resize, Role};
-use super::{note, sweep};
+use super::sweep;
 
 /// A member that is being ended.
 struct EndingMember {
     /// Its processes that are known to be alive.
     pids: BTreeSet<i32>,
-    hard_end: Instant,
+    notice: Notice,
 }
 
 /// The members of an attempt.
@@ -70,8 +71,7 @@ impl Members {
         let main = running.iter().filter(|(_, p)| p.name == *name).map(|(pid, _)| *pid).collect();
         let mut pids = sweep::with_descendants(main);
         pids.extend(sweep::of_member(attempt, name));
-        sweep::signal(pids.iter().copied(), &sweep::POLITE, note);
-        self.leaving.insert(name.to_owned(), EndingMember { pids, hard_end: Instant::now() + grace });
+        self.leaving.insert(name.to_owned(), EndingMember { pids, notice: Notice::new(grace) });
     }
 
     /// Returns true if the end of this process only concerns its member: the member was to be
@@ -88,6 +88,9 @@ impl Members {
     pub(super) fn advance(&mut self, attempt: &str, running: &BTreeMap<i32, Process>) -> bool {
         let mut over = vec![];
         for (name, leaving) in &mut self.leaving {
+            if leaving.notice.is_waiting() {
+                continue;
+            }
             leaving.pids = sweep::with_descendants(std::mem::take(&mut leaving.pids));
             if leaving.pids.is_empty() {
                 // Processes that detached from the process tree before it was read still have the
@@ -96,8 +99,8 @@ impl Members {
             }
             if leaving.pids.is_empty() && running.values().all(|p| p.name != *name) {
                 over.push(name.clone());
-            } else if Instant::now() >= leaving.hard_end {
-                sweep::signal(leaving.pids.iter().copied(), &[libc::SIGKILL], note);
+            } else {
+                leaving.notice.advance(|| leaving.pids.clone());
             }
         }
         over.iter().for_each(|name| self.is_gone(name));

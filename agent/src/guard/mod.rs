@@ -12,6 +12,7 @@
 pub mod durable;
 pub mod log_file;
 mod members;
+pub mod notice;
 mod oom;
 pub mod plan;
 pub mod record;
@@ -69,7 +70,7 @@ fn guard(record: &GuardRecord) -> io::Result<bool> {
         return Err(io::Error::new(io::ErrorKind::NotFound, "it has no plan.json"));
     };
     if let Some(stop) = record.stop()? {
-        record.decide(&Outcome { ending: stop.why.ending(), gone: true })?;
+        record.decide(&Outcome { ending: stop.why.ending(), gone: true, killed: false })?;
         return Ok(false);
     }
     if let Some(user) = plan.user {

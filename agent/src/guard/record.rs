@@ -52,6 +52,9 @@ pub struct Outcome {
     pub ending: Ending,
     /// True if no process of the attempt is left.
     pub gone: bool,
+    /// True if a process was killed at the end of its grace period.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub killed: bool,
 }
 
 /// An order to stop.

@@ -4,7 +4,7 @@
 //! Everything runs in one thread, because a child is bound to the lifetime of the thread that
 //! forked it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::OpenOptions;
 use std::io;
 use std::os::fd::AsRawFd;
@@ -17,6 +17,7 @@ use protocol::errors::FailureClass;
 use super::durable;
 use super::log_file::read_small;
 use super::members::Members;
+use super::notice::Notice;
 use super::oom::{OomKills, OomMonitor};
 use super::plan::{Plan, Process, Ready, Role, Verdict};
 use super::record::{Ending, GuardRecord, Outcome, Stop, StopWhy};
@@ -55,7 +56,7 @@ pub fn supervise(record: &GuardRecord, plan: &Plan, signals: &Signals, server: S
         let childless = guard.reap_all()?;
         guard.check_ready();
         guard.continue_removals();
-        if guard.continue_ending(childless)? {
+        if guard.continue_ending(childless) {
             return guard.finish();
         }
         let mut fds = vec![signals.as_raw_fd()];
@@ -96,17 +97,13 @@ struct Guard<'a> {
 
 struct Decision {
     ending: Ending,
-    hard_end: Instant,
-    hard: bool,
+    notice: Notice,
 }
 
 impl Guard<'_> {
     /// Requests permission, starts the processes once it is granted, and ends them once it has
-    /// expired.
+    /// expired, even in their grace period: their successor starts then.
     fn update_fence(&mut self) {
-        if self.ending.is_some() {
-            return;
-        }
         let now = now();
         let leave = match &mut self.fence {
             None => Permission::Granted,
@@ -118,6 +115,7 @@ impl Guard<'_> {
             }
         };
         match leave {
+            Permission::NotYet | Permission::Granted if self.ending.is_some() => {}
             Permission::NotYet => self.become_status(Status::Starting { waiting_for: "permission to start".into() }),
             Permission::Granted if self.has_started => {}
             Permission::Granted => {
@@ -126,8 +124,12 @@ impl Guard<'_> {
             }
             // Signals come first: a hanging disk must not keep processes alive.
             Permission::Over => {
-                signal_all();
-                self.stop(Stop { grace_ms: fence::GRACE_MS, why: StopWhy::Fence });
+                self.fence = None;
+                let grace = Duration::from_millis(fence::GRACE_MS);
+                match &mut self.ending {
+                    Some(decided) => decided.notice.hurry(descendants(), grace),
+                    None => self.end_at_once(StopWhy::Fence.ending(), fence::GRACE_MS),
+                }
             }
         }
     }
@@ -150,7 +152,7 @@ impl Guard<'_> {
                         Role::Decides => FailureClass::User,
                         Role::Supports | Role::Extra => FailureClass::Infrastructure,
                     };
-                    self.decide(Ending::Failed { class, message, exit_code: None }, self.plan.end_grace_ms);
+                    self.end_at_once(Ending::Failed { class, message, exit_code: None }, self.plan.end_grace_ms);
                     return;
                 }
             }
@@ -201,12 +203,12 @@ impl Guard<'_> {
             (Role::Decides, Exit::Code(0)) => {
                 self.undecided -= 1;
                 if self.undecided == 0 {
-                    self.decide(Ending::Succeeded, self.plan.end_grace_ms);
+                    self.end_at_once(Ending::Succeeded, self.plan.end_grace_ms);
                 }
             }
             _ => {
                 let ending = failure(self.plan, process, exit, self.oom.kills());
-                self.decide(ending, self.plan.end_grace_ms);
+                self.end_at_once(ending, self.plan.end_grace_ms);
             }
         }
     }
@@ -229,7 +231,7 @@ impl Guard<'_> {
     /// Returns the status for a new watcher.
     fn full_status(&self) -> Vec<Status> {
         let gone = self.members.gone();
-        let asks = self.fence.as_ref().filter(|_| self.ending.is_none()).and_then(Fence::asked);
+        let asks = self.fence.as_ref().and_then(Fence::asked);
         let asks = asks.map(|asked| Status::Asks { asked });
         let gone = (!gone.is_empty()).then_some(Status::Members { gone });
         std::iter::once(self.status.clone()).chain(gone).chain(asks).collect()
@@ -272,44 +274,46 @@ impl Guard<'_> {
         }
     }
 
+    /// Lets the processes save their work. A later order can only shorten the grace period.
     fn stop(&mut self, stop: Stop) {
-        self.decide(stop.why.ending(), stop.grace_ms);
+        let grace = Duration::from_millis(stop.grace_ms);
+        match &mut self.ending {
+            Some(decided) => decided.notice.shorten(grace),
+            None => self.decide(stop.why.ending(), Notice::new(grace)),
+        }
     }
 
-    /// Decides the outcome. The first decision stays; later ones can only shorten the grace period.
-    fn decide(&mut self, ending: Ending, grace_ms: u64) {
-        let hard_end = Instant::now() + Duration::from_millis(grace_ms);
-        if let Some(decided) = &mut self.ending {
-            decided.hard_end = decided.hard_end.min(hard_end);
-            return;
-        }
+    /// Sends SIGTERM to all processes, and decides the outcome.
+    fn end_at_once(&mut self, ending: Ending, grace_ms: u64) {
+        let grace = Duration::from_millis(grace_ms);
+        let mut notice = Notice::new(grace);
+        notice.hurry(descendants(), grace);
+        self.decide(ending, notice);
+    }
+
+    fn decide(&mut self, ending: Ending, notice: Notice) {
         // If this guard is killed during the cleanup, the agent still learns the outcome.
-        if let Err(e) = self.record.decide(&Outcome { ending: ending.clone(), gone: false }) {
+        if let Err(e) = self.record.decide(&Outcome { ending: ending.clone(), gone: false, killed: false }) {
             note(format_args!("the outcome is not durable yet: {e}"));
         }
-        self.ending = Some(Decision { ending, hard_end, hard: false });
+        self.ending = Some(Decision { ending, notice });
         self.become_status(Status::Ending);
-        signal_all();
     }
 
     /// Continues to end the remaining processes. Returns true once none is left.
-    fn continue_ending(&mut self, childless: bool) -> io::Result<bool> {
-        let Some(decided) = &mut self.ending else { return Ok(false) };
-        if childless {
-            return Ok(true);
+    fn continue_ending(&mut self, childless: bool) -> bool {
+        let Some(decided) = &mut self.ending else { return false };
+        if !childless {
+            decided.notice.advance(descendants);
         }
-        decided.hard |= Instant::now() >= decided.hard_end;
-        if decided.hard {
-            // Repeated each time, because processes may have forked since the last one.
-            sweep::signal_descendants(&[libc::SIGKILL], note);
-        }
-        Ok(false)
+        childless
     }
 
     fn finish(mut self) -> io::Result<()> {
         GuardRecord::remove_scratch(&self.plan.scratch);
-        let ending = self.ending.take().map(|d| d.ending).expect("finish follows a decision");
-        durable_despite_full_disk(|| self.record.decide(&Outcome { ending: ending.clone(), gone: true }))?;
+        let Decision { ending, notice } = self.ending.take().expect("finish follows a decision");
+        let outcome = Outcome { ending, gone: true, killed: notice.was_killed() };
+        durable_despite_full_disk(|| self.record.decide(&outcome))?;
         self.become_status(Status::Gone);
         Ok(())
     }
@@ -320,8 +324,8 @@ fn now() -> u64 {
     crate::clock::monotonic().0
 }
 
-fn signal_all() {
-    sweep::signal_descendants(&sweep::POLITE, note);
+fn descendants() -> BTreeSet<i32> {
+    sweep::descendants(std::process::id() as i32).into_iter().collect()
 }
 
 /// Retries for a minute, because someone may free space on a full disk. After that, the agent has

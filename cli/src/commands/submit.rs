@@ -6,6 +6,8 @@ mod send;
 
 use protocol::api::WorkloadObject;
 use protocol::ids::Uid;
+use protocol::resources::Span;
+use protocol::workload::MAX_GRACE_PERIOD;
 
 use super::inline::Inline;
 use super::wait;
@@ -48,6 +50,9 @@ pub struct Args {
     /// Go on after a rejected workload, and fail at the end
     #[arg(long, conflicts_with = "atomic")]
     keep_going: bool,
+    /// The time to save work between SIGTERM and SIGKILL, such as 10m [default: the manifest's, else 30s]
+    #[arg(long, value_name = "TIME", value_parser = grace_period)]
+    grace_period: Option<Span>,
     #[command(flatten)]
     inline: Inline,
 }
@@ -66,6 +71,7 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
     let client = connect(global, PATIENCE_TO_CHANGE)?;
     for Entry { workload, .. } in &mut workloads {
         workload.metadata.uid.get_or_insert_with(|| Uid(uuid::Uuid::now_v7().as_u128()));
+        workload.spec.grace_period = args.grace_period.or(workload.spec.grace_period);
     }
     let on_rejection = match (args.atomic, args.keep_going) {
         (true, _) => OnRejection::SubmitNothing,
@@ -77,6 +83,13 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
         return wait::until_ended(&client, &accepted, args.follow, out).await;
     }
     Ok(())
+}
+
+fn grace_period(text: &str) -> Result<Span, String> {
+    match text.parse::<Span>() {
+        Ok(period) if period > MAX_GRACE_PERIOD => Err(format!("it is too long: write at most {MAX_GRACE_PERIOD}")),
+        parsed => parsed.map_err(|error| error.to_string()),
+    }
 }
 
 /// Checks the GPU models of the command line.

@@ -100,7 +100,7 @@ pub async fn run(
         "\n{} runs again on capacity that nobody else needs; the demo is over, so it is cancelled",
         holder.key.name
     );
-    client.cancel(&holder.key).await?;
+    client.cancel(&holder.key, false).await?;
     wait_for_phase(client, &holder.key, &["Cancelled"]).await.context("the holder of the GPUs")?;
 
     let mut failed = Vec::new();

@@ -113,6 +113,7 @@ pub fn page(workload: &WorkloadObject, out: &Out) -> String {
     text.push_str(&section(out, "Gang", &gang(workload)));
     if let Some(status) = &workload.status {
         text.push_str(&section(out, "Attempts", &attempts(status)));
+        text.push_str(&section(out, "Stops", &stops(status)));
         text.push_str(&placements(status, out));
         text.push_str(&section(out, "Timeline", &timeline(status)));
     }
@@ -161,6 +162,21 @@ fn attempts(status: &WorkloadStatus) -> Table {
             cell(&attempt.bound_at),
             known(attempt.running_at.as_ref().and_then(|running| age::between(&attempt.bound_at, running))),
             known(ran_for(attempt)),
+        ]);
+    }
+    table
+}
+
+fn stops(status: &WorkloadStatus) -> Table {
+    let mut table = Table::new(&["#ATTEMPT", "REQUESTED BY", "REQUESTED AT", "#GRACE PERIOD", "#TOOK", "KILLED"]);
+    for (attempt, stop) in status.attempts.iter().filter_map(|attempt| Some((attempt, attempt.stop.as_ref()?))) {
+        table.row(vec![
+            cell(attempt.id.number),
+            cell(&stop.requested_by),
+            cell(&stop.requested_at),
+            cell(stop.grace_period),
+            known(attempt.ended_at.as_ref().and_then(|ended| age::between(&stop.requested_at, ended))),
+            known(attempt.ended_at.as_ref().map(|_| if stop.killed { "yes" } else { "no" })),
         ]);
     }
     table

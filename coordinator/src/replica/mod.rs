@@ -231,6 +231,7 @@ fn planned(command: &Command) -> Option<PlannedCommand> {
         | Command::Report { .. }
         | Command::LoseCluster { .. }
         | Command::Cancel { .. }
+        | Command::CancelBy { .. }
         | Command::Delete { .. }
         | Command::Forget { .. }
         | Command::SetPool { .. }

@@ -4,8 +4,8 @@
 //! another fleet, pool or queue.
 //!
 //! This answers questions, and nothing of it is ever committed. It begins with the planner's
-//! memory, so that capacity is reclaimed when its time has come. Preempted workloads are gone at
-//! once, so times may be early by their grace period.
+//! memory, so that capacity is reclaimed when its time has come. Stopped attempts use their whole
+//! grace period, so times may be late by it.
 
 mod edits;
 mod forecast;
@@ -21,6 +21,7 @@ use protocol::resources::Resources;
 
 use crate::capacity::Capacity;
 use crate::commands::{Command, Outcome, Refusal};
+use crate::level::Level;
 use crate::placement::free_resources::FreeResources;
 use crate::placement::plan_cache::free_after_attempts;
 use crate::plan::{PlanCache, PlanLimits, PlannerMemory, plan_again};
@@ -28,7 +29,7 @@ use crate::queue::PlanContext;
 use crate::queue::estimates::{Estimate, expected_end};
 use crate::state::reasons::Basis;
 use crate::state::recently_ended::SETTLING_MS;
-use crate::state::{Attempt, State};
+use crate::state::{Attempt, State, Workload};
 
 pub use edits::{Edit, EditFault};
 pub use forecast::{Ended, Forecast, forecast};
@@ -70,6 +71,8 @@ pub(crate) struct Projection {
     estimated: BTreeSet<(Uid, AttemptNumber)>,
     /// Expected ends, with what they are based on.
     agenda: BTreeMap<(UnixMs, Uid), (AttemptNumber, Basis)>,
+    /// The ends of the grace periods of stopped attempts and leaving members, as of the last plan.
+    stops: BTreeSet<(UnixMs, WorkloadKey)>,
     work: usize,
     plans: usize,
 }
@@ -86,6 +89,7 @@ impl Projection {
             preempted: vec![],
             estimated: BTreeSet::new(),
             agenda: BTreeMap::new(),
+            stops: BTreeSet::new(),
             work: 0,
             plans: 0,
         }
@@ -120,16 +124,10 @@ impl Projection {
                     changed = true;
                     let all = victims.iter().chain(shrinks.iter().map(|shrink| &shrink.key));
                     self.preempted.extend(all.map(|victim| Preempted { victim: victim.clone(), by: by.clone() }));
-                    shrinks.iter().for_each(|shrink| self.end_members(&shrink.key, &shrink.members));
-                    victims.iter().for_each(|key| self.end(key, AttemptState::Stopped));
                 }
             }
             for end in plan.drains {
-                let key = end.key.clone();
-                if self.apply(Command::EndDrained(Box::new(end))).is_ok() {
-                    changed = true;
-                    self.end(&key, AttemptState::Stopped);
-                }
+                changed |= self.apply(Command::EndDrained(Box::new(end))).is_ok();
             }
             if !changed {
                 break;
@@ -148,26 +146,47 @@ impl Projection {
     /// `None` if nothing is expected any more.
     pub(crate) fn advance(&mut self) -> Option<Vec<(WorkloadKey, Basis)>> {
         let end = self.agenda.keys().next().map(|(at, _)| *at);
+        let stopped = self.stops.first().map(|(at, _)| *at);
         let retried = self.state.indices.backoffs.iter().map(|(until, _)| *until).find(|until| *until > self.now);
         let failed = self.state.waiting().filter_map(|key| self.state.workload(key)).filter(|w| !w.attempts.is_empty());
         let allowed_again = failed.filter_map(|w| w.avoids(self.now).next_end()).min();
         let reclaimed = [self.memory.next_reclaim(self.now), self.settles_at.take()].into_iter().flatten();
         let reclaimed = reclaimed.filter(|at| *at > self.now && self.may_reclaim()).min();
         let consolidated = self.memory.next_consolidation(self.now).filter(|_| self.state.waiting().next().is_some());
-        let next = [end, retried, allowed_again, reclaimed, consolidated].into_iter().flatten().min()?;
+        let next = [end, stopped, retried, allowed_again, reclaimed, consolidated].into_iter().flatten().min()?;
         self.now = self.now.max(next);
-        let mut ended = vec![];
+        let mut ended = self.complete_stops();
         while let Some(entry) = self.agenda.first_entry().filter(|entry| entry.key().0 <= self.now) {
             let ((_, uid), (number, basis)) = entry.remove_entry();
             let Some(key) = self.state.by_uid.get(&uid).cloned() else { continue };
             let live = self.state.workload(&key).and_then(|w| w.live_attempt());
-            if let Some(attempt) = live.filter(|a| a.number == number) {
-                let state = if attempt.stop.is_some() { AttemptState::Stopped } else { AttemptState::Succeeded };
-                self.end(&key, state);
+            if live.is_some_and(|attempt| attempt.number == number && attempt.stop.is_none()) {
+                self.end(&key, AttemptState::Succeeded);
                 ended.push((key, basis));
             }
         }
         Some(ended)
+    }
+
+    /// Ends the attempts and members whose grace period is over. Returns the attempts that were not
+    /// preempted in this projection.
+    fn complete_stops(&mut self) -> Vec<(WorkloadKey, Basis)> {
+        let mut ended = vec![];
+        while self.stops.first().is_some_and(|(at, _)| *at <= self.now)
+            && let Some((_, key)) = self.stops.pop_first()
+        {
+            let Some(attempt) = self.state.workload(&key).and_then(|w| w.live_attempt()) else { continue };
+            if attempt.stop.is_none() {
+                let leaving = attempt.leaving().to_vec();
+                self.end_members(&key, &leaving);
+                continue;
+            }
+            self.end(&key, AttemptState::Stopped);
+            if self.preempted.iter().all(|preempted| preempted.victim != key) {
+                ended.push((key, Basis::Ending));
+            }
+        }
+        ended
     }
 
     /// Returns whether workloads can be preempted at all, and somebody waits.
@@ -179,16 +198,31 @@ impl Projection {
     /// Returns how many live attempts have no expected end.
     pub(crate) fn without_expected_end(&self) -> u64 {
         let expected: BTreeSet<Uid> = self.agenda.keys().map(|(_, uid)| *uid).collect();
+        let runs_on = |w: &&Workload| w.live_attempt().is_some_and(|attempt| attempt.stop.is_none());
         let live = self.state.indices.live.values().flat_map(OrdMap::values);
-        let uids = live.filter_map(|key| self.state.workload(key)).map(|w| w.uid);
+        let uids = live.filter_map(|key| self.state.workload(key)).filter(runs_on).map(|w| w.uid);
         uids.filter(|uid| !expected.contains(uid)).count() as u64
     }
 
-    /// Estimates the ends of attempts that are new.
+    /// Estimates the ends of attempts that are new, and of those that are stopped or shrink.
     fn estimate_ends(&mut self) {
-        let live: Vec<&WorkloadKey> = self.state.indices.live.values().flat_map(OrdMap::values).collect();
+        // Below feature level 4 the state does not say when a stop began, so its first estimate stays.
+        let is_expected: BTreeSet<WorkloadKey> = match self.state.level < Level(4) {
+            true => self.stops.iter().map(|(_, key)| key.clone()).collect(),
+            false => BTreeSet::new(),
+        };
+        self.stops.retain(|(_, key)| is_expected.contains(key));
+        let live = self.state.indices.live.values().flat_map(OrdMap::values);
+        let live: Vec<&WorkloadKey> = live.filter(|key| !is_expected.contains(key)).collect();
         for workload in live.into_iter().filter_map(|key| self.state.workload(key)) {
             let Some(attempt) = workload.live_attempt() else { continue };
+            if attempt.stop.is_some() {
+                self.stops.insert((workload.stopped_by(attempt, self.now), workload.key.clone()));
+                continue;
+            }
+            if !attempt.leaving().is_empty() {
+                self.stops.insert((workload.shrunk_by(attempt, self.now), workload.key.clone()));
+            }
             let context = PlanContext { state: &self.state, now: self.now };
             if self.estimated.insert((workload.uid, attempt.number))
                 && let Some(Estimate { value: at, basis }) = expected_end(context, workload, attempt)

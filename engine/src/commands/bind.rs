@@ -36,11 +36,13 @@ impl CommandContext<'_> {
 
         let attempt_id = workload.attempt_id(binding.attempt);
         let incarnation = cluster.incarnation;
+        let max_grace_period = self.state.pools.max_grace_period(&workload.pool);
         let launch = self.next_number(&binding.cluster).expect("the cluster was found above");
         self.change(&binding.key, |w, now| {
             let (placement, decision) = (binding.placement.clone(), binding.decision.clone());
             let held = (incarnation, launch);
-            w.begin(Attempt::begun(binding.attempt, binding.cluster.clone(), held, placement, decision, now));
+            let attempt = Attempt::begun(binding.attempt, binding.cluster.clone(), held, placement, decision, now);
+            w.begin(Attempt { max_grace_period, ..attempt });
             let what = TimelineEvent::Bound { attempt: binding.attempt, cluster: binding.cluster.clone() };
             w.enter(LifecycleEvent::Bind, what, now);
         });

@@ -23,6 +23,20 @@ pub(super) enum AfterEnd {
 
 impl CommandContext<'_> {
     pub(super) fn cancel(&mut self, key: &WorkloadKey, after_end: AfterEnd) -> Result<Outcome, Refusal> {
+        self.cancel_with(key, after_end, "", false)
+    }
+
+    pub(super) fn cancel_by(&mut self, key: &WorkloadKey, user: &str, is_immediate: bool) -> Result<Outcome, Refusal> {
+        self.cancel_with(key, AfterEnd::KeepRecord, user, is_immediate)
+    }
+
+    fn cancel_with(
+        &mut self,
+        key: &WorkloadKey,
+        after_end: AfterEnd,
+        user: &str,
+        is_immediate: bool,
+    ) -> Result<Outcome, Refusal> {
         let workload = match self.state.find(key) {
             Some(WorkloadRecord::InMemory(workload)) => workload,
             Some(WorkloadRecord::Archived(_, &Archived { phase, version, .. })) => {
@@ -35,22 +49,25 @@ impl CommandContext<'_> {
         let (phase, version) = (workload.phase, workload.version);
         let cancels = !phase.is_terminal() && !workload.cancel_requested;
         let deletes = after_end == AfterEnd::DeleteRecord && !workload.delete_requested;
-        if !cancels && !deletes {
+        let hurries = is_immediate && workload.live_attempt().is_some_and(|attempt| !attempt.stops_immediately());
+        if !cancels && !deletes && !hurries {
             return Ok(Outcome::Ended { phase, version });
         }
-        let stop = if cancels { self.stop_number(key) } else { None };
+        let stop = if cancels || hurries { self.stop_number(key) } else { None };
+        let level = self.state.level;
         self.change(key, |w, now| {
             w.delete_requested |= deletes;
+            if let (Some(number), Some(attempt)) = (stop, w.attempts.last_mut()) {
+                attempt.order_stop((number, StopCause::Cancelled), user, level, now);
+                attempt.stopping.iter_mut().for_each(|stopping| stopping.is_immediate |= is_immediate);
+            }
             if cancels {
                 w.cancel_requested = true;
                 w.not_before = None;
-                if let (Some(number), Some(attempt)) = (stop, w.attempts.last_mut()) {
-                    attempt.stop = Some((number, StopCause::Cancelled));
-                }
                 w.enter(LifecycleEvent::Cancel, TimelineEvent::CancelRequested, now);
             }
         });
-        if cancels {
+        if stop.is_some() {
             self.send_stop(key);
         }
         let phase = phase_after(phase, cancels);
@@ -67,9 +84,15 @@ impl CommandContext<'_> {
         timeline_event: TimelineEvent,
     ) -> bool {
         let Some(number) = self.stop_number(key) else { return false };
+        let level = self.state.level;
+        let by = match &timeline_event {
+            TimelineEvent::Preempted { by, .. } => by.to_string(),
+            TimelineEvent::Drained { reason, .. } => reason.clone(),
+            _ => String::new(),
+        };
         self.change(key, |w, now| {
             if let Some(attempt) = w.attempts.last_mut() {
-                attempt.stop = Some((number, cause));
+                attempt.order_stop((number, cause), &by, level, now);
             }
             w.enter(event, timeline_event, now);
         });

@@ -255,7 +255,7 @@ pub enum Command {
     },
     /// A command of the next release, for tests of upgrades.
     #[cfg(feature = "planted")]
-    #[n(1000, level = 4)]
+    #[n(1000, level = 5)]
     Rehearse {
         /// By how much it raises the counter.
         by: u64,
@@ -287,6 +287,16 @@ pub enum Command {
         items: Arc<Vec<Submission>>,
         /// Whether one rejected workload rejects all of them.
         atomic: bool,
+    },
+    /// Cancels a workload as `Cancel` does, and records who asked for it.
+    #[n(44, level = 4)]
+    CancelBy {
+        /// Its name.
+        key: WorkloadKey,
+        /// The user; empty if unknown.
+        user: String,
+        /// Whether its attempt gets no grace period, even if it is being stopped already.
+        is_immediate: bool,
     },
 }
 
@@ -479,6 +489,7 @@ impl State {
             Command::Report { cluster, report } => context.report(cluster, report),
             Command::LoseCluster { cluster } => context.lose_cluster(cluster),
             Command::Cancel { key } => context.cancel(key, AfterEnd::KeepRecord),
+            Command::CancelBy { key, user, is_immediate } => context.cancel_by(key, user, *is_immediate),
             Command::Delete { key } => context.cancel(key, AfterEnd::DeleteRecord),
             Command::Forget { key, attempt, reason } => context.forget(key, *attempt, reason),
             Command::Expire { key, uid } => context.expire(key, *uid),

@@ -14,8 +14,10 @@ use crate::level::Level;
 use crate::lifecycle::{LifecycleEvent, Phase};
 use crate::placement::obstacles::unmet_requirement;
 use crate::placement::requirements::Requirements;
-use crate::state::outstanding::GRACE_MS;
 use crate::state::{Cluster, KEPT_ATTEMPTS, TimelineEvent, Workload, WorkloadKind, WorkloadRecord};
+
+/// The grace period of an attempt without a workload, in ms. It is short, because its successor may run already.
+const ORPHAN_GRACE_MS: u64 = 10_000;
 
 /// The state's record of an attempt that a cluster reports.
 pub(super) enum KnownAttempt {
@@ -107,6 +109,11 @@ impl CommandContext<'_> {
             }
             if report.state.is_final() {
                 attempt.lacked_object = lacked_object;
+                if let Some(stopping) = attempt.stopping.as_mut().filter(|_| report.state.is_killed()) {
+                    stopping.was_killed = true;
+                    attempt.reported = Some(AttemptState::Stopped);
+                    return end_attempt(w, &AttemptState::Stopped, level, now);
+                }
                 return end_attempt(w, &report.state, level, now);
             }
             if let Some(resized) = &report.resized {
@@ -165,7 +172,7 @@ impl CommandContext<'_> {
     /// each time.
     pub(super) fn stop_orphan(&mut self, cluster: &ClusterName, attempt: AttemptId) {
         if let Some(number) = self.next_number(cluster) {
-            let order = Order::Stop(StopOrder { attempt, cause: StopCause::Orphaned, grace_ms: GRACE_MS });
+            let order = Order::Stop(StopOrder { attempt, cause: StopCause::Orphaned, grace_ms: ORPHAN_GRACE_MS });
             self.send(cluster, number, order);
         }
     }

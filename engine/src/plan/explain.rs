@@ -10,6 +10,7 @@ use crate::capacity::Capacity;
 use crate::commands::forget::is_abandoned;
 use crate::lifecycle::Phase;
 use crate::placement::plan_cache::PlanCache;
+use crate::plan::stops::{awaited_victims, time_left};
 use crate::plan::warnings::permanent_obstacles;
 use crate::queue::order::QueuePosition;
 use crate::queue::{SchedulingPass, StepOutcome};
@@ -51,6 +52,8 @@ pub fn explain_workload(
         phase: workload.phase,
         summary: [
             Some(summary(workload, waiting.as_ref(), now)),
+            awaited_victims(state, workload, now),
+            time_left(workload, now),
             restarted(workload),
             size(workload, now),
             backfilled(state, workload),

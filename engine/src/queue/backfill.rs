@@ -1,6 +1,6 @@
 //! Conditional backfill: a preemptible workload may use nodes and quota that are reserved for a
 //! waiting gang, whatever its expected end. So reservations leave nothing idle and cost the gang
-//! nothing: as soon as it could start without them, its backfills are preempted.
+//! only a grace period: as soon as it could start without them, its backfills are preempted.
 
 use std::collections::BTreeSet;
 
@@ -55,6 +55,10 @@ impl<'a> SchedulingPass<'a> {
             }
         }
         let (feasible, victims) = found?;
+        let is_leaving =
+            |(w, attempt): &&LiveWorkload<'a>| attempt.stop.is_some() || victims.iter().any(|v| v.uid == w.uid);
+        let saved = backfills.iter().filter(is_leaving).map(|(w, attempt)| w.stopped_by(attempt, self.context.now));
+        let at = saved.max().or(Some(self.context.now));
         if !victims.is_empty() {
             let preemption = self.preemption(workload, Freed { victims, shrinks: vec![] }, false);
             self.backfill_preemptions.push(preemption);
@@ -67,7 +71,7 @@ impl<'a> SchedulingPass<'a> {
         let quota = ReservedQuota { gang: needs(&class.gang), holder, backfill_until: None, is_due: true };
         self.ledger.reserve(&workload.pool, quota);
         let nodes = u32::try_from(rows.len()).unwrap_or(u32::MAX);
-        Some(Box::new(Reserved { cluster: feasible.cluster, nodes, at: Some(self.context.now), last: None }))
+        Some(Box::new(Reserved { cluster: feasible.cluster, nodes, at, last: None }))
     }
 
     /// Finds the place where a gang starts once its backfills are gone, and which of them have to

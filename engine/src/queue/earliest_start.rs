@@ -89,9 +89,10 @@ impl<'a> ExpectedEnds<'a> {
                         continue;
                     }
                     let is_ending = is_leaving || attempt.stop.is_some();
-                    let basis = if is_leaving { Basis::Shrinking } else { Basis::Ending };
-                    let at = match is_ending {
-                        true => Some(Estimate { value: context.now, basis }),
+                    let at = match is_leaving {
+                        true => {
+                            Some(Estimate { value: workload.shrunk_by(attempt, context.now), basis: Basis::Shrinking })
+                        }
                         false => expected_end(context, workload, attempt),
                     };
                     all.push(ExpectedEnd { at, workload, attempt, releases, is_ending, rows: on });
@@ -180,9 +181,9 @@ fn relevant_ends<'a>(
     let there = all.iter().filter(|end| end.rows.iter().any(|row| is_wanted(*row) && is_accepted(*row)));
     let mut relevant: Vec<ExpectedEnd<'a>> = there.cloned().collect();
     let mut has_backfills = false;
-    // Workloads that were backfilled for this gang end as soon as it can start.
+    // Workloads that were backfilled for this gang are stopped as soon as it can start.
     for end in relevant.iter_mut().filter(|end| !end.is_ending && end.attempt.ends_for(gang)) {
-        end.at = Some(Estimate { value: context.now, basis: Basis::Ending });
+        end.at = Some(Estimate { value: end.workload.stopped_by(end.attempt, context.now), basis: Basis::Ending });
         end.is_ending = true;
         has_backfills = true;
     }

@@ -40,7 +40,7 @@ pub(crate) fn expected_end(
 ) -> Option<Estimate<UnixMs>> {
     let PlanContext { state, now } = context;
     if attempt.stop.is_some() {
-        return Some(Estimate { value: now, basis: Basis::Ending });
+        return Some(Estimate { value: workload.stopped_by(attempt, now), basis: Basis::Ending });
     }
     if workload.phase == Phase::Unknown {
         return None;

@@ -4,7 +4,7 @@
 //!
 //! Within a cluster, the cheapest are those whose GPUs are measured to be idle; then those with a low
 //! priority, the most attained service (if their pool serves the least served first), little unsaved
-//! work, and a late submission. Between clusters, the lost work decides ([`Loss`]).
+//! work and time to save it, and a late submission. Between clusters, the lost work decides ([`Loss`]).
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -45,8 +45,8 @@ pub(super) struct PreemptionCost {
     /// The workload's attained service, in pools that serve the least served first: those that had
     /// most go first.
     attained: Reverse<u64>,
-    /// Work that may not be saved: thousandths of a GPU times ms, or of a core for workloads without
-    /// GPUs.
+    /// Work that may not be saved, and the time that saving takes: thousandths of a GPU times ms, or of
+    /// a core for workloads without GPUs.
     pub(super) work: u128,
     order: Reverse<u64>,
 }
@@ -59,7 +59,7 @@ impl<'a> VictimCandidate<'a> {
         context: PlanContext<'_>,
     ) -> Self {
         let since = attempt.running_at.unwrap_or(context.now);
-        let cost = cost(target, workload, &attempt.placement, since, context);
+        let cost = cost(target, (workload, attempt), &attempt.placement, since, context);
         Self { workload, attempt, cost, member: None }
     }
 
@@ -109,7 +109,7 @@ fn extra_members<'a>(
     {
         for share in &group.nodes {
             let one = GroupPlacement { nodes: vec![NodeShare { members: 1, ..share.clone() }], ..group.clone() };
-            let cost = cost(target, workload, std::slice::from_ref(&one), since, context);
+            let cost = cost(target, (workload, attempt), std::slice::from_ref(&one), since, context);
             for _ in 0..share.members.min(extra) {
                 all.push(VictimCandidate { workload, attempt, cost, member: Some(one.clone()) });
             }
@@ -221,7 +221,7 @@ pub(super) fn assignments(
 /// Returns what it costs to preempt these members, which have run unchanged since a time.
 fn cost(
     target: &TargetCluster<'_>,
-    workload: &Workload,
+    (workload, attempt): (&Workload, &Attempt),
     members: &[GroupPlacement],
     since: UnixMs,
     context: PlanContext<'_>,
@@ -230,7 +230,8 @@ fn cost(
     let ran = now.0.saturating_sub(since.0);
     let is_idle = is_idle(target, members, ran);
     let unsaved = workload.spec.checkpoint_interval.map_or(ran, |interval| interval.0.min(ran));
-    let work = if is_idle { 0 } else { u128::from(size(members)) * u128::from(unsaved) };
+    let lost_ms = workload.time_to_save(attempt, members).0.saturating_add(if is_idle { 0 } else { unsaved });
+    let work = u128::from(size(members)) * u128::from(lost_ms);
     let by_service = state.pools.spec(&workload.pool).is_some_and(|spec| spec.order == QueueOrder::LeastServed);
     PreemptionCost {
         is_busy: !is_idle,

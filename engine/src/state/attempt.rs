@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use protocol::control::{AttemptState, GroupPlacement, StopCause};
 use protocol::ids::{AttemptNumber, ClusterName, CommandNumber, Incarnation, Uid, UnixMs};
+use protocol::resources::Span;
 use record::Record;
 use serde::Serialize;
 
 use super::elastic_size::{Arrival, Resize};
 use super::reasons::Decision;
+use super::stopping::Stopping;
 
 /// An attempt made progress if all members had been running for this long when it failed, in ms.
 pub const PROGRESS_MS: u64 = 600_000;
@@ -57,6 +59,15 @@ pub struct Attempt {
     #[serde(skip)]
     #[n(14, default, level = 3)]
     pub lacked_object: bool,
+    /// The longest grace period that its pools allowed when it was bound. Its members are told their
+    /// grace period as they start, so later changes of the pools don't affect it.
+    #[serde(skip)]
+    #[n(15, default, level = 4)]
+    pub max_grace_period: Option<Span>,
+    /// The record of its stop.
+    #[serde(skip)]
+    #[n(16, default, level = 4)]
+    pub stopping: Option<Box<Stopping>>,
 }
 
 impl Attempt {
@@ -86,6 +97,8 @@ impl Attempt {
             running_at: None,
             ended_at: None,
             lacked_object: false,
+            max_grace_period: None,
+            stopping: None,
         }
     }
 

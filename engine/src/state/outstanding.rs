@@ -7,9 +7,6 @@ use protocol::workload::WorkloadSpec;
 
 use super::{Attempt, Contents, State, Workload};
 
-/// How long a stopped attempt has to exit by itself before it is killed, in ms.
-pub const GRACE_MS: u64 = 10_000;
-
 impl State {
     /// Returns the commands that a cluster's agent has not confirmed, by number. A new leader sends
     /// them again, and so does a new session.
@@ -42,9 +39,13 @@ impl State {
 }
 
 /// Returns the order that starts an attempt. Its specification names the workload's pool even if an
-/// ownership rule chose it, so that the attempt knows in which pool it runs.
+/// ownership rule chose it, so that the attempt knows in which pool it runs, and has the grace
+/// periods that this pool allows.
 pub(crate) fn launch_order(workload: &Workload, attempt: &Attempt, contents: &Contents) -> Order {
     let mut spec = WorkloadSpec { pool: Some(workload.pool.clone().into()), ..(*workload.spec).clone() };
+    if let Some(max) = attempt.max_grace_period {
+        spec.limit_grace_period(max);
+    }
     for object in &mut spec.objects {
         object.content = contents.get(&workload.key.namespace, &object.digest).cloned();
     }
@@ -62,7 +63,7 @@ pub(crate) fn resize_order(workload: &Workload, attempt: &Attempt) -> Option<(Co
     let order = ResizeOrder {
         attempt: workload.attempt_id(attempt.number),
         placement: attempt.placement.clone(),
-        grace_ms: GRACE_MS,
+        grace_ms: workload.grace_period_of(attempt, attempt.leaving()).0,
     };
     Some((resize.number, Order::Resize(Box::new(order))))
 }
@@ -79,6 +80,6 @@ fn resize_orders(workload: &Workload, attempt: &Attempt) -> Vec<(CommandNumber, 
 /// Returns the order that ends an attempt, if it was stopped.
 pub(crate) fn stop_order(workload: &Workload, attempt: &Attempt) -> Option<(CommandNumber, Order)> {
     let (number, cause) = attempt.stop?;
-    let attempt = workload.attempt_id(attempt.number);
-    Some((number, Order::Stop(StopOrder { attempt, cause, grace_ms: GRACE_MS })))
+    let (attempt, grace_ms) = (workload.attempt_id(attempt.number), workload.grace_period(attempt).0);
+    Some((number, Order::Stop(StopOrder { attempt, cause, grace_ms })))
 }

@@ -24,16 +24,16 @@
 //! Workloads:
 //! submit NAME [priority=N] [pool=P] [firm] [lasts=MS] [require=R] [prefer=R] [zones=Z,...]
 //!        [prefer-zones=Z,...] [retries=N] [after=NAME,...] [ttl=MS] [beside=NAME] [most=MILLI] [idle=MS]
-//!        [saves=MS] [failover=MS] [secret=NAME] [token=AUDIENCE] [apart] [reads=DATA,DATA!...]
+//!        [saves=MS] [grace=MS] [failover=MS] [secret=NAME] [token=AUDIENCE] [apart] [reads=DATA,DATA!...]
 //!        GROUP=COUNTx(GPUSxSKU|SKU|..., MILLImxSKU|... or CPUcpu) ...
 //!        COUNT `2..6`: a Ray workload whose group has 2 to 6 members, with a tiny head
 //!        DATA!: the data is required, not only preferred
 //! report CLUSTER WORKLOAD/ATTEMPT:REVISION:STATE[:RESIZE[:settled][:GROUP@NODE*MEMBERS missing]]
-//! cancel NAME · delete NAME · expire NAME · resume NAME · forget NAME/ATTEMPT REASON ...
+//! cancel NAME [by=USER [now]] · delete NAME · expire NAME · resume NAME · forget NAME/ATTEMPT REASON ...
 //! fence NAME/ATTEMPT [epoch=N] · why NAME · show NAME · warn ... (as in submit)
 //!
 //! Pools, data and keys:
-//! pool NAME [parent=P] [within] [least] [allow=NAMESPACE,...] [RESOURCE=RESERVATION/LIMIT/SHARE[/static] ...]
+//! pool NAME [parent=P] [within] [least] [grace=MS] [allow=NAMESPACE,...] [RESOURCE=RESERVATION/LIMIT/SHARE[/static] ...]
 //!                                    creates or changes a pool (LIMIT `-` for none)
 //! drop-pool NAME · owner NAME [pool=P] [parent=O] · drop-owner NAME · pools
 //! data NAME SIZE [in=CLUSTER,...] [region=R,...] [uri=URI] · drop-data NAME
@@ -236,7 +236,14 @@ impl World {
             "steal" => Command::Submit { key: key(words[0]), uid: Uid(1), spec: Box::new(spec_of(&words[1..])) },
             "report" => Command::Report { cluster: cluster(words[0]), report: parse_report(words[1]) },
             "lose" => Command::LoseCluster { cluster: cluster(words[0]) },
-            "cancel" => Command::Cancel { key: key(words[0]) },
+            "cancel" => match option(words, "by") {
+                Some(user) => Command::CancelBy {
+                    key: key(words[0]),
+                    user: user.to_owned(),
+                    is_immediate: words.contains(&"now"),
+                },
+                None => Command::Cancel { key: key(words[0]) },
+            },
             "cordon" | "drain" | "uncordon" | "remove" => cordoning(verb, words),
             "expire" => Command::Expire { key: key(words[0]), uid: uid(words[0]) },
             "delete" => Command::Delete { key: key(words[0]) },

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::{
-    GroupSpec, HeadSpec, MAX_DATA, MAX_DEPENDENCIES, MAX_GROUPS, MAX_MEMBERS, MAX_TEXT, MIN_FAILOVER_AFTER,
-    MIN_IDLE_TIMEOUT, NativeManifest, OnClusterLoss, SpecError, WorkloadSpec, is_fixed,
+    GroupSpec, HeadSpec, MAX_DATA, MAX_DEPENDENCIES, MAX_GRACE_PERIOD, MAX_GROUPS, MAX_MEMBERS, MAX_TEXT,
+    MIN_FAILOVER_AFTER, MIN_IDLE_TIMEOUT, NativeManifest, OnClusterLoss, SpecError, WorkloadSpec, is_fixed,
 };
 use crate::resources::Span;
 
@@ -131,6 +131,9 @@ impl WorkloadSpec {
         if self.checkpoint_interval == Some(Span(0)) {
             let problem = "it is 0: set the time between checkpoints, such as 30m, or leave it out";
             bad("spec.checkpointInterval".into(), problem.into());
+        }
+        if let Some(long) = self.grace_period.filter(|period| *period > MAX_GRACE_PERIOD) {
+            bad("spec.gracePeriod".into(), format!("{long} is too long: set at most {MAX_GRACE_PERIOD}"));
         }
         if let Some(short) = self.idle_timeout.filter(|t| *t < MIN_IDLE_TIMEOUT) {
             let problem = format!(

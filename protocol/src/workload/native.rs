@@ -23,10 +23,11 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
 
 use self::field::{Findings, ManifestField};
-use super::{Framework, GroupNeed, SpecError, WorkloadSpec};
+use super::{Framework, GRACE_PERIOD, GroupNeed, MAX_GRACE_PERIOD, SpecError, WorkloadSpec};
 use crate::api::{API_VERSION, Metadata, WorkloadObject};
 use crate::ids::{BadName, GroupName, Namespace, PoolName, WorkloadName};
 use crate::pool::PoolPath;
+use crate::resources::Span;
 
 pub use complete::{DEFAULT_REQUESTS_ANNOTATION, DefaultRequests};
 pub use parts::{field_path, pod_templates, visit_config_maps};
@@ -70,11 +71,24 @@ pub struct NativeGang {
     /// True if replicas below feature level 3, which read the manifest again, would reject it.
     #[n(4, default, level = 3)]
     needs_level_3: bool,
+    /// The grace periods of the groups that state one.
+    #[n(5, default, level = 4)]
+    pub grace_periods: BTreeMap<GroupName, Span>,
 }
 
 impl NativeGang {
-    fn new(framework: Framework, groups: Vec<GroupNeed>) -> Self {
-        Self { framework, groups, max_members: BTreeMap::new(), keeps_name: false, needs_level_3: false }
+    fn new(framework: Framework) -> Self {
+        let (groups, max_members, grace_periods) = Default::default();
+        Self { framework, groups, max_members, keeps_name: false, needs_level_3: false, grace_periods }
+    }
+
+    /// Adds a group, whose grace period is in the first of these specifications that has one.
+    fn add(&mut self, group: GroupNeed, pod_specs: &[ManifestField<'_>]) {
+        let stated = pod_specs.iter().find_map(|spec| spec.get("terminationGracePeriodSeconds").value()?.as_u64());
+        if let Some(seconds) = stated {
+            self.grace_periods.insert(group.name.clone(), Span(seconds.saturating_mul(1000)).min(MAX_GRACE_PERIOD));
+        }
+        self.groups.push(group);
     }
 }
 
@@ -116,6 +130,22 @@ impl NativeManifest {
         if let Some(gang) = &mut self.gang {
             gang.keeps_name = false;
             gang.groups.iter_mut().for_each(|group| group.constraints = None);
+        }
+    }
+
+    /// Drops what was read for feature level 4.
+    pub fn for_level_3(&mut self) {
+        if let Some(gang) = &mut self.gang {
+            gang.grace_periods.clear();
+        }
+    }
+
+    /// Shortens the grace periods of the groups that have more than `max`.
+    pub(super) fn limit_grace_periods(&mut self, max: Span) {
+        let Some(gang) = &mut self.gang else { return };
+        for group in &gang.groups {
+            let period = gang.grace_periods.entry(group.name.clone()).or_insert(GRACE_PERIOD);
+            *period = max.min(*period);
         }
     }
 

@@ -29,7 +29,9 @@ const USELESS: [&str; 6] =
     ["var/cache/apt", "var/lib/apt/lists", "usr/share/doc", "usr/share/man", "usr/share/locale", "var/log"];
 /// The folder for Python packages.
 const SITE: &str = "usr/lib/python3/dist-packages";
-/// Packages of Ray that no test imports.
+/// The optional parts of Ray that the tests use.
+const RAY_EXTRAS: &str = "default,train";
+/// Packages of Ray that few tests import.
 const NOT_COMPILED: &str = "/(rllib|tune|train|serve|tests)/";
 const BUSYBOX: &str = "/bin/busybox";
 const ENTRYPOINT: &str = include_str!("spark-entrypoint.sh");
@@ -106,7 +108,9 @@ impl Layer {
         match self {
             Layer::Busybox => add(&busybox()?),
             Layer::Base => [RELEASE, PACKAGES, &USELESS.concat()].iter().for_each(|part| add(part.as_bytes())),
-            Layer::Ray => [PYTHON, RAY_VERSION, RAY, NOT_COMPILED].iter().for_each(|part| add(part.as_bytes())),
+            Layer::Ray => {
+                [PYTHON, RAY_VERSION, RAY_EXTRAS, RAY, NOT_COMPILED].iter().for_each(|part| add(part.as_bytes()))
+            }
             Layer::Spark => {
                 [SPARK_VERSION, ENTRYPOINT, SQUARES, NOT_COMPILED].iter().for_each(|part| add(part.as_bytes()))
             }
@@ -202,7 +206,7 @@ impl LayerBuilder<'_> {
         for platform in ["manylinux2014", "manylinux_2_17", "manylinux_2_28", "manylinux_2_31"] {
             pip.arg(format!("--platform={platform}_{arch}"));
         }
-        pip.arg(format!("ray[default]=={RAY_VERSION}"));
+        pip.arg(format!("ray[{RAY_EXTRAS}]=={RAY_VERSION}"));
         self.run("Ray's packages", pip)?;
         self.compile()?;
         self.executable("usr/local/bin/ray", RAY)

@@ -119,7 +119,7 @@ impl Table {
     /// cluster's, whatever the program reported. Other reports of the driver are added to the
     /// message of a failure.
     pub(crate) fn with_faults(&self, attempt: AttemptId, state: AttemptState) -> AttemptState {
-        let Some(faults) = self.faults.of.get(&attempt) else { return state };
+        let Some(faults) = self.faults.of.get(&attempt).filter(|_| !state.is_killed()) else { return state };
         match state {
             AttemptState::Failed {
                 class: class @ (FailureClass::User | FailureClass::Infrastructure),

@@ -49,6 +49,13 @@ pub(super) fn is_terminating(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_some()
 }
 
+/// Returns whether a container of a deleted pod ended by SIGKILL, and not for lack of memory.
+pub(super) fn was_killed(pod: &Pod) -> bool {
+    let mut ends = containers(pod).filter_map(|container| container.state.as_ref()?.terminated.as_ref());
+    is_terminating(pod)
+        && ends.any(|end| end.exit_code == 128 + libc::SIGKILL && end.reason.as_deref() == Some("Error"))
+}
+
 /// Returns whether all containers run or have succeeded: a member that finishes quickly is not
 /// missing.
 pub(super) fn is_up(pod: &Pod) -> bool {

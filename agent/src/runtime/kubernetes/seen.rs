@@ -3,7 +3,7 @@
 //! wakes the tasks that wait for it. Pods that disappear before their kubelets have ended them are
 //! remembered, also by replicas that don't lead.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
@@ -14,6 +14,7 @@ use tokio::sync::watch;
 
 use super::departed::DepartedPod;
 use super::kinds::Kind;
+use super::pods::was_killed;
 use super::watching::ObservedState;
 
 /// The objects of one attempt.
@@ -99,6 +100,8 @@ struct AttemptEntry {
     departed: Vec<DepartedPod>,
     /// The number of pods that disappeared after they had ended.
     ended: usize,
+    /// The UIDs of those that were killed at the end of their grace period.
+    killed: Vec<String>,
     changed: watch::Sender<u64>,
 }
 
@@ -106,6 +109,7 @@ impl AttemptEntry {
     /// Takes the last state of a pod whose object is gone.
     fn depart(&mut self, pod: Option<&Pod>) {
         let Some(pod) = pod else { return };
+        self.killed.extend(pod.metadata.uid.clone().filter(|_| was_killed(pod)));
         match DepartedPod::of(pod) {
             Some(departed) if self.departed.contains(&departed) => {}
             Some(departed) => self.departed.push(departed),
@@ -166,6 +170,11 @@ impl ObservedObjects {
     /// Returns the number of the attempt's pods that disappeared after they had ended.
     pub(super) fn ended_pods(&self, attempt: AttemptId) -> usize {
         self.lock().get(&attempt).map_or(0, |entry| entry.ended)
+    }
+
+    /// Returns true if one of the pods with these UIDs was killed at the end of its grace period.
+    pub(super) fn was_any_killed(&self, attempt: AttemptId, uids: &BTreeSet<String>) -> bool {
+        self.lock().get(&attempt).is_some_and(|entry| entry.killed.iter().any(|uid| uids.contains(uid)))
     }
 
     /// Forgets departed pods that have certainly ended.
@@ -233,7 +242,11 @@ impl ObservedObjects {
             _ => drop(entry.objects.owners.remove(&(kind, name.to_owned()))),
         }
         entry.changed.send_modify(|n| *n += 1);
-        if entry.objects.is_empty() && entry.departed.is_empty() && entry.changed.receiver_count() == 0 {
+        if entry.objects.is_empty()
+            && entry.departed.is_empty()
+            && entry.killed.is_empty()
+            && entry.changed.receiver_count() == 0
+        {
             attempts.remove(&attempt);
         }
     }

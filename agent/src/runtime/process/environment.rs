@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use protocol::control::LaunchOrder;
+use protocol::workload::GRACE_VARIABLE;
 
 use super::tokens::TokenFiles;
 use super::{JobUsers, ProcessConfig};
@@ -67,6 +68,7 @@ impl BaseEnvironment {
             ("TIDEWATER_WORKLOAD", order.key.to_string()),
             ("TIDEWATER_CLUSTER", config.cluster.to_string()),
             ("TIDEWATER_POOL", pool.to_owned()),
+            (GRACE_VARIABLE, (order.spec.longest_grace_period().0 / 1000).to_string()),
             // Logs are followed while the program runs.
             ("PYTHONUNBUFFERED", "1".to_owned()),
         ];

@@ -513,6 +513,7 @@ fn final_state(outcome: &Outcome) -> AttemptState {
     use crate::guard::record::Ending;
     match &outcome.ending {
         Ending::Succeeded => AttemptState::Succeeded,
+        Ending::Stopped if outcome.killed => AttemptState::killed(),
         Ending::Stopped => AttemptState::Stopped,
         Ending::Failed { class, message, exit_code } => {
             AttemptState::Failed { class: *class, message: message.clone(), exit_code: *exit_code }

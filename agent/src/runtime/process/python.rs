@@ -71,9 +71,13 @@ pub(super) struct Python {
 }
 
 impl PythonEnv {
-    /// Returns the environment for Ray: Ray with its job server, and numpy for the examples.
+    /// Returns the environment for Ray: Ray with its job server and Ray Train, and numpy for the examples.
     pub(super) fn ray() -> Self {
-        Self { title: "Ray 2.52.1", key: "ray-2.52.1", packages: &["ray[default]==2.52.1", "numpy>=1.26,<3"] }
+        Self {
+            title: "Ray 2.52.1",
+            key: "ray-train-2.52.1",
+            packages: &["ray[default,train]==2.52.1", "numpy>=1.26,<3"],
+        }
     }
 
     /// Returns the environment for PySpark, which contains all of Spark.

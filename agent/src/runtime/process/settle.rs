@@ -55,7 +55,7 @@ pub fn settle(record: &GuardRecord, attempt: &str, ending: Option<Ending>) -> Re
         },
     };
     GuardRecord::remove_scratch(&scratch);
-    let outcome = Outcome { ending, gone: true };
+    let outcome = Outcome { ending, gone: true, killed: false };
     record.decide(&outcome)?;
     Ok(outcome)
 }
@@ -70,10 +70,10 @@ mod tests {
     fn what_was_decided_before_the_guard_died_stays() {
         let dir = tempfile::tempdir().unwrap();
         let record = GuardRecord::at(dir.path());
-        record.decide(&Outcome { ending: Ending::Succeeded, gone: false }).unwrap();
+        record.decide(&Outcome { ending: Ending::Succeeded, gone: false, killed: false }).unwrap();
         record.order_stop(Stop { grace_ms: 0, why: StopWhy::Order }).unwrap();
         let outcome = settle(&record, "settle-test-1", None).unwrap();
-        assert_eq!(outcome, Outcome { ending: Ending::Succeeded, gone: true });
+        assert_eq!(outcome, Outcome { ending: Ending::Succeeded, gone: true, killed: false });
         assert!(record.is_revoked());
     }
 

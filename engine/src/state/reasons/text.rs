@@ -206,7 +206,7 @@ impl fmt::Display for Basis {
         match self {
             Basis::Declared => f.write_str("declared by its submitter"),
             Basis::Learnt { runs } => write!(f, "based on its last {runs} similar runs"),
-            Basis::Ending => f.write_str("already ending"),
+            Basis::Ending => f.write_str("it is saving its work, at most until the end of its grace period"),
             Basis::Shrinking => f.write_str("some of its members are ending"),
         }
     }

@@ -94,6 +94,7 @@ pub fn spec_of(words: &[&str]) -> WorkloadSpec {
     spec.placement.same_cluster_as = option(words, "beside").map(|n| WorkloadName::new(n).unwrap());
     spec.placement.spread = if words.contains(&"apart") { Spread::Nodes } else { Spread::None };
     spec.checkpoint_interval = option(words, "saves").map(|ms| Span(number(ms)));
+    spec.grace_period = option(words, "grace").map(|ms| Span(number(ms)));
     spec.idle_timeout = option(words, "idle").map(|ms| Span(number(ms)));
     spec.placement.max_cost_per_hour = option(words, "most").map(|milli| Money(number(milli)));
     spec.ttl_after_finished = option(words, "ttl").map(|ms| Span(number(ms)));
@@ -152,6 +153,7 @@ pub fn pool_of(words: &[&str]) -> PoolSpec {
         resources: Quotas(words.iter().filter_map(quota).collect()),
         order: if words.contains(&"least") { QueueOrder::LeastServed } else { QueueOrder::Submitted },
         preemption_within: if words.contains(&"within") { WithinPool::ByPriority } else { WithinPool::Never },
+        max_grace_period: option(words, "grace").map(|ms| Span(number(ms))),
         access: Access {
             submit: option(words, "allow").into_iter().flat_map(|all| all.split(',')).map(String::from).collect(),
             ..Access::default()

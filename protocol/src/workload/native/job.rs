@@ -22,5 +22,9 @@ pub(super) fn gang(spec: &ManifestField<'_>, findings: &mut Findings) -> NativeG
     // Pods that start after others completed use the same resources.
     let group = pod::group(&template, GROUP, at_once.min(in_all).max(1), findings);
     let keeps_name = template.get("spec").get("subdomain").is_set();
-    NativeGang { keeps_name, ..NativeGang::new(Framework::Batch, group.into_iter().collect()) }
+    let mut gang = NativeGang { keeps_name, ..NativeGang::new(Framework::Batch) };
+    if let Some(group) = group {
+        gang.add(group, &[template.get("spec")]);
+    }
+    gang
 }

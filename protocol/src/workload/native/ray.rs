@@ -14,7 +14,7 @@ pub(super) const REPLACED_MODES: [&str; 2] = ["HTTPMode", "SidecarMode"];
 const UNLIMITED: u32 = i32::MAX as u32;
 
 pub(super) fn gang(spec: &ManifestField<'_>, findings: &mut Findings) -> NativeGang {
-    let mut gang = NativeGang::new(Framework::Ray, vec![]);
+    let mut gang = NativeGang::new(Framework::Ray);
     let (selector, cluster) = (spec.get("clusterSelector"), spec.get("rayClusterSpec"));
     if !selector.entries().is_empty() {
         selector.report("jobs on an existing Ray cluster are not supported: set rayClusterSpec instead", findings);
@@ -27,7 +27,10 @@ pub(super) fn gang(spec: &ManifestField<'_>, findings: &mut Findings) -> NativeG
     }
     let autoscales = cluster.get("enableInTreeAutoscaling").is_true();
     findings.needs_level_3 |= autoscales;
-    gang.groups.extend(pod::group(&cluster.get("headGroupSpec").get("template"), "head", 1, findings));
+    let template = cluster.get("headGroupSpec").get("template");
+    if let Some(head) = pod::group(&template, "head", 1, findings) {
+        gang.add(head, &[template.get("spec")]);
+    }
     let mut names = std::collections::BTreeSet::from(["head".to_owned(), "driver".to_owned()]);
     for worker in cluster.get("workerGroupSpecs").list(findings) {
         if worker.get("suspend").is_true() {
@@ -49,7 +52,7 @@ pub(super) fn gang(spec: &ManifestField<'_>, findings: &mut Findings) -> NativeG
             if most > least {
                 gang.max_members.insert(group.name.clone(), most);
             }
-            gang.groups.push(group);
+            gang.add(group, &[worker.get("template").get("spec")]);
         }
     }
     gang

@@ -31,10 +31,16 @@ pub(super) fn gang(spec: &ManifestField<'_>, findings: &mut Findings) -> NativeG
         main.report("it is empty: set the application's file", findings);
     }
     let (least, most) = executors(spec, findings);
-    let driver = Role { spec, name: "driver" }.group("driver", 1, findings);
-    let executors = Role { spec, name: "executor" }.group("executors", least, findings);
-    let max_members = executors.iter().filter(|_| most > least).map(|group| (group.name.clone(), most)).collect();
-    NativeGang { max_members, ..NativeGang::new(Framework::Spark, driver.into_iter().chain(executors).collect()) }
+    let mut gang = NativeGang::new(Framework::Spark);
+    for (name, group, least, most) in [("driver", "driver", 1, 1), ("executor", "executors", least, most)] {
+        let role = Role { spec, name };
+        let Some(group) = role.group(group, least, findings) else { continue };
+        if most > least {
+            gang.max_members.insert(group.name.clone(), most);
+        }
+        gang.add(group, &[spec.get(name), role.field("template").get("spec")]);
+    }
+    gang
 }
 
 /// Returns the smallest and the largest number of executors.

@@ -140,6 +140,7 @@ impl Run<'_> {
             batch: Some(batch),
             pool: Some(pool_name(pool).into()),
             checkpoint_interval: Some(Span(CHECKPOINT_MS)),
+            grace_period: Some(Span(GRACE_MS)),
             expected_duration: self.terms.declared.then(|| Span(trace.jobs[job].duration_ms.max(1))),
             ..WorkloadSpec::default()
         };

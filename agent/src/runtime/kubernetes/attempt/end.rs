@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::super::api_client::RequestError;
 use super::super::kinds::Kind;
 use super::super::labels::attempt_selector;
+use super::super::manifests::grace_seconds;
 use super::super::records::Outcome;
 use super::context::AttemptContext;
 use super::scope::ObjectScope;
@@ -148,12 +149,24 @@ fn warn_of_remaining(context: &AttemptContext, remaining: &[RemainingObject], se
 /// deletion can carry the grace period. Kubernetes deletes resource claims with their pods: a claim
 /// that was deleted earlier would be created again for a pod that still waits.
 async fn delete(context: &AttemptContext, remaining: &[RemainingObject], grace_ms: u64) {
+    delete_owners(context, remaining).await;
+    delete_pods(context, remaining, grace_ms).await;
+}
+
+async fn delete_owners(context: &AttemptContext, remaining: &[RemainingObject]) {
     let is_owner = |r: &&RemainingObject| !matches!(r.kind, Kind::Pod | Kind::ResourceClaim) && !r.is_terminating();
     let owners: Vec<&RemainingObject> = remaining.iter().filter(is_owner).collect();
     for chunk in owners.chunks(PARALLEL_DELETES) {
         join_all(chunk.iter().map(|owner| delete_owner(context, owner))).await;
     }
-    delete_pods(context, remaining, grace_ms).await;
+}
+
+/// Deletes the Jobs of an attempt, so that they create no more pods.
+pub(super) async fn delete_jobs(context: &AttemptContext, namespace: &str) -> Result<(), RequestError> {
+    let jobs = context.api().list(Kind::Job, Some(namespace), &attempt_selector(context.attempt)).await?;
+    let jobs: Vec<_> = jobs.into_iter().map(|object| RemainingObject { kind: Kind::Job, object }).collect();
+    delete_owners(context, &jobs).await;
+    Ok(())
 }
 
 /// Deletes an owner in the foreground, so that nothing below it remains once it is gone.
@@ -188,12 +201,6 @@ async fn delete_pods(context: &AttemptContext, remaining: &[RemainingObject], gr
             warn_not_deleted(context, "pods", &error);
         }
     }
-}
-
-/// Converts a grace period to whole seconds. It is never 0, because then the pod's object would
-/// disappear before its kubelet has ended the pod.
-pub(super) fn grace_seconds(grace_ms: u64) -> u32 {
-    u32::try_from(grace_ms.div_ceil(1000)).unwrap_or(u32::MAX).max(1)
 }
 
 fn warn_not_deleted(context: &AttemptContext, what: &str, error: &RequestError) {

@@ -16,10 +16,10 @@ use serde_json::json;
 
 use super::super::api_client::RequestError;
 use super::super::labels::{CAPACITY_GATE, GROUP, attempt_selector};
+use super::super::manifests::grace_seconds;
 use super::super::pods::{is_terminating, name_of, phase, was_gated};
 use super::super::records::size::AttemptSize;
 use super::context::AttemptContext;
-use super::end::grace_seconds;
 use super::resize::report;
 use crate::kube::Backoff;
 

@@ -18,7 +18,10 @@ mod quotas;
 mod resize;
 mod scope;
 mod spark;
+mod stop;
 mod token_secrets;
+
+use std::collections::BTreeSet;
 
 use protocol::control::{AttemptState, LaunchOrder};
 use protocol::workload::Framework;
@@ -35,7 +38,7 @@ use token_secrets::TokenSecrets;
 pub(super) use context::AttemptContext;
 pub(super) use scope::ObjectScope;
 
-/// The grace period for the remaining pods of an attempt that ended by itself, in ms.
+/// The grace period for the remaining pods of an attempt that has ended, in ms.
 const END_GRACE_MS: u64 = 5_000;
 
 /// How an attempt came to this runtime.
@@ -94,12 +97,17 @@ pub(super) async fn run(context: AttemptContext, origin: Origin) {
     // The outcome is recorded first, because it follows from the objects that are deleted next.
     let outcome = end::record_outcome(&context, &ending.outcome).await;
     log_copy::copy_logs(&context, scope.namespace.as_deref(), outcome.state != AttemptState::Stopped).await;
+    let stopped = context.shared.records.get(context.attempt).filter(|_| outcome.state == AttemptState::Stopped);
+    let (members, grace_ms) = match stopped.and_then(|record| record.order) {
+        Some(order) => (Box::pin(stop::let_members_save(&context, &order)).await, ending.grace_ms.min(END_GRACE_MS)),
+        None => (BTreeSet::new(), ending.grace_ms),
+    };
     let expects_late_objects = match outcome.state {
         AttemptState::Stopped => outcome.late,
         _ => outcome.late && context.outlast_late_requests().await,
     };
     loop {
-        end::delete_objects(&context, &scope, ending.grace_ms, expects_late_objects).await;
+        end::delete_objects(&context, &scope, grace_ms, expects_late_objects).await;
         // A workload that has succeeded does not start again, so nothing depends on what is left of it.
         if outcome.state == AttemptState::Succeeded || confirm::has_no_pods(&context).await {
             break;
@@ -108,7 +116,8 @@ pub(super) async fn run(context: AttemptContext, origin: Origin) {
     if outcome.state != AttemptState::Succeeded {
         confirm::confirm_end(&context).await;
     }
-    context.report(outcome.state).await;
+    let was_killed = context.shared.seen.was_any_killed(context.attempt, &members);
+    context.report(if was_killed { AttemptState::killed() } else { outcome.state }).await;
     context.shared.seen.forget(context.attempt);
     context.shared.guard_leases.forget(context.attempt);
 }

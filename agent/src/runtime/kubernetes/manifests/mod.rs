@@ -5,6 +5,7 @@ mod batch;
 mod claims;
 mod error;
 mod fields;
+mod grace;
 mod guard;
 mod isolation;
 mod layout;
@@ -30,6 +31,7 @@ use super::settings::KubernetesSettings;
 use layout::{FrameworkObjects, Layout};
 
 pub use error::ManifestError;
+pub(super) use grace::grace_seconds;
 pub use layout::{Guard, Manifests, NamespaceRules, PodSecurity};
 pub(super) use resized_cluster::{pods_named_for_deletion, resized_cluster};
 pub(super) use spark::DRIVER_CONTAINER;

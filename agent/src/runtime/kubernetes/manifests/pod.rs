@@ -3,7 +3,7 @@
 use protocol::control::GroupPlacement;
 use protocol::placement::all_members;
 use protocol::resources::Gpus;
-use protocol::workload::{Framework, Preemptible, SecretUse};
+use protocol::workload::{Framework, GRACE_VARIABLE, Preemptible, SecretUse};
 use serde_json::{Value, json};
 
 use super::super::kinds::{Kind, Manifest};
@@ -74,6 +74,7 @@ impl Layout<'_> {
             variable("TIDEWATER_CLUSTER", self.settings.cluster.as_str()),
             variable("TIDEWATER_POOL", pool),
             variable("TIDEWATER_GROUP", placement.group.as_str()),
+            variable(GRACE_VARIABLE, &(self.order.spec.grace_period_of(&placement.group).0 / 1000).to_string()),
             field_variable("TIDEWATER_NODE", "spec.nodeName"),
             // Without it, Python would delay the log.
             variable("PYTHONUNBUFFERED", "1"),
@@ -151,6 +152,7 @@ impl Layout<'_> {
         }
         self.set_priority(&mut template);
         self.set_scheduler(&mut template);
+        self.set_grace_period(&mut template, placement);
         self.add_guards(&mut template, placement, container.default_command)?;
         self.mount_secrets(&mut template);
         self.mount_tokens(&mut template);

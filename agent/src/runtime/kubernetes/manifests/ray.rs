@@ -142,6 +142,8 @@ pub(super) fn submitter_template(layout: &Layout<'_>, image: &str) -> Value {
         "spec": {
             "restartPolicy": "Never",
             "automountServiceAccountToken": false,
+            // It ignores SIGTERM, and has nothing to save.
+            "terminationGracePeriodSeconds": 2,
             "securityContext": layout.pod_security(),
             "tolerations": layout.tolerations(None),
             "containers": [container],

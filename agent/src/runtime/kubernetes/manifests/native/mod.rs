@@ -5,7 +5,7 @@
 //! | in | set | removed |
 //! |---|---|---|
 //! | metadata | name, namespace, labels | what an API server or controller wrote, finalizers, owners |
-//! | each pod template | labels, environment, secrets, node affinity of the placement, tolerations, guard, `restartPolicy: Never` | |
+//! | each pod template | labels, environment, secrets, node affinity of the placement, tolerations, grace period, guard, `restartPolicy: Never` | |
 //! | `Job` | `backoffLimit: 0`, parallelism, the rule by which a disrupted pod fails it; `Indexed` if completions are counted | its own rules on failed pods, `suspend`, `managedBy`, `ttlSecondsAfterFinished` |
 //! | `RayJob` | submission once, replicas, deletion of the cluster at the end, a submitter with our labels | `suspend`, `managedBy`, its time to live and deletion strategy |
 //! | `SparkApplication` | `restartPolicy: Never`, the driver's name, instances, templates with the above | `suspend`, its time to live and retries |

@@ -40,6 +40,7 @@ impl Layout<'_> {
         }
         self.mount_secrets(template);
         self.mount_tokens(template);
+        self.set_grace_period(template, placement);
         self.add_guards(template, placement, default)
     }
 

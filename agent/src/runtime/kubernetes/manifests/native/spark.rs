@@ -121,6 +121,10 @@ fn adapt_part(
         vec![],
     )?;
     let template = template.clone();
+    if layout.order.spec.stated_grace_period(&placement.group).is_some() {
+        // The operator's webhook would replace the template's with it.
+        remove(part, &["terminationGracePeriodSeconds"]);
+    }
     if placement.each.gpu_milli > 0 {
         remove(part, &["gpu"]);
     }

@@ -1,0 +1,92 @@
+//! Lets the members of a stopped attempt save their work.
+//!
+//! Only their pods are deleted at first. They still need the attempt's Services, Secrets and NetworkPolicy,
+//! and KubeRay would kill the driver of a deleted `RayJob` after three seconds. Pods that operators create in
+//! their place are ended afterwards, with everything else.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Pod;
+use kube::Api;
+use kube::api::{DeleteParams, ListParams};
+use protocol::control::LaunchOrder;
+use protocol::ids::GroupName;
+use protocol::workload::Framework;
+use tokio::time::Instant;
+
+use super::super::api_client::RequestError;
+use super::super::labels::{GROUP, attempt_selector};
+use super::super::manifests::grace_seconds;
+use super::super::pods::{group_of, node_of, phase};
+use super::context::AttemptContext;
+use super::end::delete_jobs;
+use crate::kube::Backoff;
+
+/// The time that a kubelet needs to report the end of a pod after its grace period.
+const REPORT_TIME: Duration = Duration::from_secs(5);
+
+/// Deletes the members' pods, and waits until they have ended or their grace period is over. Returns their UIDs.
+pub(super) async fn let_members_save(context: &AttemptContext, order: &LaunchOrder) -> BTreeSet<String> {
+    let (mut orders, mut changes) = (context.handle.stop.subscribe(), context.shared.seen.changes(context.attempt));
+    // An agent that has taken over may not have the order. The pods then keep their own grace periods.
+    let limit_ms = orders.borrow_and_update().unwrap_or(u64::MAX);
+    let mut backoff = Backoff::new();
+    let members = loop {
+        match delete_members(context, order, limit_ms).await {
+            Ok(members) => break members,
+            Err(error) => {
+                tracing::warn!(attempt = %context.attempt, %error, "the pods of a stopped attempt can't be deleted yet")
+            }
+        }
+        backoff.wait().await;
+    };
+    let after = |grace_ms: u64| Instant::now() + Duration::from_millis(grace_ms) + REPORT_TIME;
+    let mut deadline = after(order.spec.longest_grace_period().0.min(limit_ms));
+    loop {
+        changes.borrow_and_update();
+        let pods = context.shared.seen.objects(context.attempt).pods;
+        if !pods.values().any(|pod| may_run(pod) && pod.metadata.uid.as_ref().is_some_and(|uid| members.contains(uid)))
+        {
+            return members;
+        }
+        tokio::select! {
+            () = tokio::time::sleep_until(deadline) => return members,
+            Ok(()) = orders.changed() => {
+                let grace_ms = *orders.borrow_and_update();
+                deadline = grace_ms.map_or(deadline, |grace_ms| deadline.min(after(grace_ms)));
+            }
+            Ok(()) = changes.changed() => {}
+        }
+    }
+}
+
+/// Deletes the pods of each group with its grace period. Returns the UIDs of those that may run.
+async fn delete_members(
+    context: &AttemptContext,
+    order: &LaunchOrder,
+    limit_ms: u64,
+) -> Result<BTreeSet<String>, RequestError> {
+    let (api, namespace, selector) = (context.api(), order.key.namespace.as_str(), attempt_selector(context.attempt));
+    let pods: Api<Pod> = Api::namespaced(api.client(), namespace);
+    let mut by_group: BTreeMap<GroupName, Vec<String>> = BTreeMap::new();
+    for pod in api.pages(&pods, &selector).await?.0.into_iter().filter(may_run) {
+        if let Some(group) = group_of(&pod).and_then(|group| GroupName::new(group).ok()) {
+            by_group.entry(group).or_default().extend(pod.metadata.uid);
+        }
+    }
+    for group in by_group.keys() {
+        let grace = grace_seconds(order.spec.grace_period_of(group).0.min(limit_ms));
+        let of_group = ListParams::default().labels(&format!("{selector},{GROUP}={group}"));
+        api.send(pods.delete_collection(&DeleteParams::default().grace_period(grace), &of_group)).await?;
+    }
+    // Jobs come after their pods, because a kubelet keeps the grace period of the first deletion.
+    if !by_group.is_empty() && order.spec.framework() == Ok(Framework::Batch) {
+        delete_jobs(context, namespace).await?;
+    }
+    Ok(by_group.into_values().flatten().collect())
+}
+
+fn may_run(pod: &Pod) -> bool {
+    node_of(pod).is_some() && !matches!(phase(pod), "Succeeded" | "Failed")
+}

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use coordinator::handle::{Consistency, Handle, View};
+use engine::State;
 use engine::reasons::Waiting;
 use engine::state::{Workload, WorkloadRecord};
 use protocol::ids::{Region, Uid, WorkloadKey};
@@ -11,6 +12,12 @@ use protocol::ids::{Region, Uid, WorkloadKey};
 use super::Api;
 use super::errors::ApiError;
 use super::objects::WorkloadCopy;
+use super::sign_in::Session;
+
+/// Finds a workload, unless a tenant may not see it.
+pub fn find<'a>(state: &'a State, key: &WorkloadKey, tenant: Option<&Session>) -> Option<WorkloadRecord<'a>> {
+    state.find(key).filter(|record| tenant.is_none_or(|tenant| tenant.sees_record(state, *record)))
+}
 
 /// A workload as a read of the state found it.
 #[derive(Debug, Clone)]
@@ -72,15 +79,22 @@ pub async fn load(handle: &Handle, found: Vec<FoundWorkload>) -> Result<Vec<Opti
 }
 
 impl Api {
-    /// Loads archived workloads, and leaves out those that were deleted meanwhile.
+    /// Loads archived workloads, and leaves out those that were deleted meanwhile. The copies hide the
+    /// names that the request's user may not see.
     ///
     /// # Errors
     /// [`ApiError::Unavailable`] if the archive can't be read.
     pub async fn load_workloads(&self, found: Vec<FoundWorkload>) -> Result<Vec<WorkloadCopy>, ApiError> {
-        Ok(load(self.handle(), found).await?.into_iter().flatten().collect())
+        let tenant = self.tenant();
+        Ok(load(self.handle(), found)
+            .await?
+            .into_iter()
+            .flatten()
+            .map(|copy| copy.shown_to(tenant.as_deref()))
+            .collect())
     }
 
-    /// Calls `look` with a workload, archived or not. Returns `None` if there is no such workload.
+    /// Calls `look` with a workload, archived or not. Returns `None` if there is none that the user may see.
     ///
     /// # Errors
     /// The state or the archive can't be read.
@@ -90,8 +104,8 @@ impl Api {
         key: WorkloadKey,
         look: impl Fn(&View<'_>, &Workload) -> T + Clone + Send + 'static,
     ) -> Result<Option<T>, ApiError> {
-        let here = look.clone();
-        let found = self.read(consistency, move |view| match view.state.find(&key)? {
+        let (here, tenant) = (look.clone(), self.tenant());
+        let found = self.read(consistency, move |view| match find(view.state, &key, tenant.as_deref())? {
             WorkloadRecord::InMemory(workload) => Some(Ok(here(view, workload))),
             WorkloadRecord::Archived(_, archived) => Some(Err(archived.number)),
         });
@@ -118,7 +132,7 @@ impl Api {
         look: impl FnOnce(&View<'_>, &Workload) -> T + Send + 'static,
     ) -> Result<Option<T>, ApiError> {
         let copy = self.read(consistency, |view| view.copy()).await?;
-        let number = match copy.state.find(&key) {
+        let number = match find(&copy.state, &key, self.tenant().as_deref()) {
             None => return Ok(None),
             Some(WorkloadRecord::Archived(_, archived)) => archived.number,
             Some(WorkloadRecord::InMemory(_)) => {

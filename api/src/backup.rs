@@ -3,7 +3,6 @@
 use std::io;
 
 use axum::body::Body;
-use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use futures_util::stream;
@@ -19,7 +18,7 @@ const AHEAD: usize = 2;
 
 /// `GET /backup`: the backup has everything that was acknowledged before the request. Clients
 /// verify it by its checksum, because a response that has begun can't report an error any more.
-pub async fn get(State(api): State<Api>) -> Result<Response, ApiError> {
+pub async fn get(api: Api) -> Result<Response, ApiError> {
     let archive_reader = api.handle().archive_reader().clone();
     let source = api.read(Consistency::Linearizable, move |view| BackupSource::of(view, &archive_reader)).await?;
     let source = source.map_err(|cause| ApiError::Unavailable(cause.to_string()))?;

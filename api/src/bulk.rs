@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use coordinator::handle::{View, ViewCopy};
@@ -29,7 +29,7 @@ const WARNINGS_TIME: Duration = Duration::from_secs(1);
 
 /// `POST …/workloads`: a list with workloads of any namespaces.
 pub async fn create(
-    State(api): State<Api>,
+    api: Api,
     Query(params): Query<Params>,
     dry_run: DryRun,
     body: RequestBody,
@@ -59,12 +59,14 @@ pub async fn submit_list(
         let items = Arc::new(items);
         let command = Command::SubmitList { items: items.clone(), atomic };
         let look = |outcome: &Outcome, view: &View<'_>| (outcome.clone(), view.copy());
+        api.note_objects(items.iter().map(|item| (&item.key, None)));
         let (Outcome::Listed(outcomes), seen) = workloads::submit(api, dry_run, &command, look).await? else {
             return Err(ApiError::Unavailable("unexpected result of a list".into()));
         };
         let objects = if with_objects { load_objects(api, &seen, &items, dry_run).await? } else { vec![] };
         results = api.compute(move || complete(results, &items, outcomes, objects, &seen)).await?;
     }
+    api.note_objects(results.iter().map(|result| (format!("{}/{}", result.namespace, result.name), Some(result.code))));
     let code = match results.iter().map(|result| result.code).max() {
         None | Some(200) => StatusCode::OK,
         Some(201) => StatusCode::CREATED,
@@ -163,10 +165,13 @@ async fn load_objects(
     let found: Vec<_> = api.compute(move || wanted.iter().map(find).collect()).await?;
     let exists: Vec<bool> = found.iter().map(Option::is_some).collect();
     let mut copies = archive::load(api.handle(), found.into_iter().flatten().collect()).await?.into_iter();
+    let tenant = api.tenant();
     let object = move |(item, exists): (&Submission, bool)| {
         let copy = if exists { copies.next().flatten() } else { None };
-        let mut object =
-            copy.map_or_else(|| objects::without_status(&item.key, item.uid, &item.spec), |copy| copy.object());
+        let mut object = copy.map_or_else(
+            || objects::without_status(&item.key, item.uid, &item.spec),
+            |copy| copy.shown_to(tenant.as_deref()).object(),
+        );
         dry_run.strip_version(&mut object.metadata);
         object
     };

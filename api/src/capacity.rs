@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use axum::Json;
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use engine::capacity::Capacity;
 use engine::plan::{self, GangQuestion};
 use engine::state::Cluster;
@@ -51,7 +51,7 @@ impl CapacityParams {
 /// `GET /capacity?sku=&region=&gang=N&gpus-per-node=G`. The default of `gpus-per-node` is the size
 /// of the largest node of that model. The response is based on what the agents report to this
 /// replica.
-pub async fn get(State(api): State<Api>, Query(params): Query<Params>) -> Result<Json<CapacityAnswer>, ApiError> {
+pub async fn get(api: Api, Query(params): Query<Params>) -> Result<Json<CapacityAnswer>, ApiError> {
     let mut query = CapacityParams::read(&params)?;
     let answer = move |view: &View<'_>| {
         if let Some(model) = query.sku.as_mut().filter(|model| !model.is_listed()) {

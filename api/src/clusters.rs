@@ -1,7 +1,7 @@
 //! Reading member clusters and their nodes. `cordons` has the operations that change them.
 
 use axum::Json;
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, Query};
 use engine::commands::Refusal;
 use protocol::api::{ClusterObject, List, NodeStatus};
 use protocol::ids::{ClusterName, NodeName};
@@ -12,16 +12,20 @@ use super::params::Params;
 use super::{Api, objects};
 
 /// `GET /apis/tidewater.dev/v1/clusters`
-pub async fn list(State(api): State<Api>, Query(params): Query<Params>) -> Result<Json<List<ClusterObject>>, ApiError> {
+pub async fn list(api: Api, Query(params): Query<Params>) -> Result<Json<List<ClusterObject>>, ApiError> {
     if params.switch("watch")? {
         return Err(ApiError::MethodNotAllowed("clusters can't be watched in this version: list them".into()));
     }
     let page = Page::from_params(&params, "clusters")?;
     page.check_reached(&api).await?;
-    let part = page.clone();
+    let (part, tenant) = (page.clone(), api.tenant());
     let found = api.read_aside(params.consistency()?, move |view| {
         let (clusters, rest) = part.select(view.state.clusters.values(), |cluster| cluster.info.name.as_str());
-        (clusters.into_iter().map(|cluster| objects::cluster(view, cluster)).collect(), rest, view.state.applied)
+        (
+            clusters.into_iter().map(|cluster| objects::cluster(view, cluster, tenant.as_deref())).collect(),
+            rest,
+            view.state.applied,
+        )
     });
     let (items, rest, version) = found.await?;
     Ok(Json(page.list("ClusterList", version, items, rest)))
@@ -33,22 +37,22 @@ fn no_cluster(cluster: ClusterName) -> ApiError {
 
 /// `GET …/clusters/{name}`
 pub async fn get(
-    State(api): State<Api>,
+    api: Api,
     Path(name): Path<String>,
     Query(params): Query<Params>,
 ) -> Result<Json<ClusterObject>, ApiError> {
     let name = ClusterName::new(name)?;
-    let wanted = name.clone();
+    let (wanted, tenant) = (name.clone(), api.tenant());
     let found = api.read_aside(params.consistency()?, move |view| {
         let cluster = view.state.clusters.get(&wanted)?;
-        Some(objects::cluster(view, cluster))
+        Some(objects::cluster(view, cluster, tenant.as_deref()))
     });
     found.await?.map(Json).ok_or_else(|| no_cluster(name))
 }
 
 /// `GET …/clusters/{name}/nodes`: all nodes in the agent's order, or a page ordered by name.
 pub async fn nodes(
-    State(api): State<Api>,
+    api: Api,
     Path(name): Path<String>,
     Query(params): Query<Params>,
 ) -> Result<Json<List<NodeStatus>>, ApiError> {

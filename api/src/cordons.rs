@@ -2,7 +2,7 @@
 //! repeated.
 
 use axum::Json;
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, Query};
 use axum::response::{IntoResponse, Response};
 use engine::commands::{Command, Cordoning, MAX_REASON, Outcome};
 use protocol::api::{ClusterObject, CordonRequest, DrainRequest, Status};
@@ -18,7 +18,7 @@ use coordinator::handle::View;
 
 /// `POST …/clusters/{name}/cordon`: places nothing new in the cluster. It also stops a drain.
 pub async fn cordon(
-    State(api): State<Api>,
+    api: Api,
     Path(name): Path<String>,
     dry_run: DryRun,
     body: RequestBody,
@@ -30,7 +30,7 @@ pub async fn cordon(
 /// `POST …/clusters/{name}/drain`: places nothing new in the cluster, and moves its workloads
 /// elsewhere.
 pub async fn drain(
-    State(api): State<Api>,
+    api: Api,
     Path(name): Path<String>,
     dry_run: DryRun,
     body: RequestBody,
@@ -43,14 +43,14 @@ pub async fn drain(
 }
 
 /// `POST …/clusters/{name}/uncordon`: uses the cluster again, or lets a removed cluster join again.
-pub async fn uncordon(State(api): State<Api>, Path(name): Path<String>, dry_run: DryRun) -> Result<Response, ApiError> {
+pub async fn uncordon(api: Api, Path(name): Path<String>, dry_run: DryRun) -> Result<Response, ApiError> {
     set(&api, dry_run, name, Cordoning::Lift).await
 }
 
 /// `DELETE …/clusters/{name}?reason=TEXT&lostForGood=true`: removes the cluster and rejects its
 /// agent.
 pub async fn remove(
-    State(api): State<Api>,
+    api: Api,
     Path(name): Path<String>,
     Query(params): Query<Params>,
     deletion: Deletion,
@@ -86,7 +86,7 @@ async fn set(api: &Api, dry_run: DryRun, name: String, to: Cordoning) -> Result<
     let shown = cluster.clone();
     let look = move |_: &Outcome, view: &View<'_>| -> Option<ClusterObject> {
         let member = view.state.clusters.get(&shown)?;
-        Some(objects::cluster(view, member))
+        Some(objects::cluster(view, member, None))
     };
     let seen = submit(api, dry_run, &Command::Cordon { cluster: cluster.clone(), to }, look).await?;
     Ok(match seen {

@@ -3,20 +3,21 @@
 //! bytes, which the agent of the workload's cluster forwards.
 //!
 //! Clients that reach Ray's dashboard can run programs in the attempt, and Spark's UI can end its
-//! jobs. So unlike logs, this requires the right to change the workload, like cancelling it. This
-//! version has no access control. The request is a POST so that a proxy that only allows reading
+//! jobs. So unlike logs, this requires the right to change the workload, like cancelling it.
+//! The request is a POST so that a proxy that only allows reading
 //! blocks it, and web pages of other sites can't send the headers that it needs.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::{Path, Request, State};
+use axum::extract::{Path, Request};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use engine::lifecycle::Phase;
 use engine::state::Workload;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
+use protocol::access::Role;
 use protocol::ids::{AttemptId, ClusterName, WorkloadKey};
 use protocol::quic::relay;
 use protocol::workload::Framework;
@@ -25,6 +26,7 @@ use tokio::sync::Semaphore;
 use super::Api;
 use super::dry_run::DryRun;
 use super::errors::ApiError;
+use super::sign_in::Session;
 use super::workloads::{key, no_workload};
 use coordinator::handle::{Consistency, PageError};
 
@@ -69,7 +71,7 @@ struct DashboardTarget {
 /// Responds with status 101 once the dashboard is reached. From then on the connection carries the
 /// dashboard's bytes.
 pub async fn post(
-    State(api): State<Api>,
+    api: Api,
     Path(path): Path<(String, String)>,
     dry_run: DryRun,
     mut request: Request,
@@ -84,8 +86,15 @@ pub async fn post(
             "this request must upgrade its connection: send the headers Connection: Upgrade and Upgrade: {PROTOCOL}, as `tidewater dashboard` does"
         ))
     })?;
-    let found = api.look(Consistency::Linearizable, key.clone(), |_, workload| target(workload)).await?;
-    let DashboardTarget { cluster, attempt, framework } = found.ok_or_else(|| no_workload(&key))??;
+    let session = api.session().cloned();
+    let found = api.look(Consistency::Linearizable, key.clone(), move |view, workload| {
+        let check = |session: &Session| {
+            view.state.check_workload(&session.rights, "open this dashboard", Role::Submitter, &workload.key)
+        };
+        session.as_deref().map_or(Ok(()), check)?;
+        target(workload)
+    });
+    let DashboardTarget { cluster, attempt, framework } = found.await?.ok_or_else(|| no_workload(&key))??;
     let permit = api.dashboard_permits().0.clone().try_acquire_owned().map_err(|_| {
         ApiError::Overloaded(format!(
             "this replica already forwards {MAX_CONNECTIONS} dashboard connections, the most that it allows: try again later"
@@ -127,6 +136,7 @@ pub async fn post(
         tokio::select! {
             () = forwarding => {}
             () = stopping.cancelled() => {}
+            () = api.session_ended() => {}
         }
     });
     Ok(response)

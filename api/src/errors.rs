@@ -21,7 +21,10 @@ pub enum ApiError {
     /// The request is malformed.
     #[error("{0}")]
     Malformed(String),
-    /// The request may come from another web site.
+    /// The request has no valid credential.
+    #[error("{0}")]
+    Unauthenticated(String),
+    /// The user lacks a role, or the request may come from another web site.
     #[error("{0}")]
     Forbidden(String),
     /// There is no such object or path.
@@ -66,6 +69,14 @@ pub enum ApiError {
     /// Too many requests are being handled.
     #[error("{0}")]
     Overloaded(String),
+    /// The user has reached a limit.
+    #[error("{message}")]
+    Limited {
+        /// The limit.
+        message: String,
+        /// The time after which a retry can succeed, in seconds.
+        retry_after_s: u64,
+    },
     /// There is no leader or no quorum, or the process is shutting down.
     #[error("{0}")]
     Unavailable(String),
@@ -77,6 +88,7 @@ impl ApiError {
         match self {
             ApiError::InList { cause, .. } => cause.code(),
             ApiError::Malformed(_) => (StatusCode::BAD_REQUEST, "BadRequest"),
+            ApiError::Unauthenticated(_) => (StatusCode::UNAUTHORIZED, "Unauthorized"),
             ApiError::Forbidden(_) => (StatusCode::FORBIDDEN, "Forbidden"),
             ApiError::NotFound(_) => (StatusCode::NOT_FOUND, "NotFound"),
             ApiError::MethodNotAllowed(_) => (StatusCode::METHOD_NOT_ALLOWED, "MethodNotAllowed"),
@@ -86,7 +98,7 @@ impl ApiError {
             ApiError::TooLarge(_) => (StatusCode::PAYLOAD_TOO_LARGE, "RequestEntityTooLarge"),
             ApiError::UnsupportedMediaType(_) => (StatusCode::UNSUPPORTED_MEDIA_TYPE, "UnsupportedMediaType"),
             ApiError::Invalid { .. } => (StatusCode::UNPROCESSABLE_ENTITY, "Invalid"),
-            ApiError::Overloaded(_) => (StatusCode::TOO_MANY_REQUESTS, "TooManyRequests"),
+            ApiError::Overloaded(_) | ApiError::Limited { .. } => (StatusCode::TOO_MANY_REQUESTS, "TooManyRequests"),
             ApiError::Unavailable(_) => (StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable"),
         }
     }
@@ -170,12 +182,24 @@ struct Cause {
     message: String,
 }
 
+/// The reason for a refusal, for the audit log. Other errors may quote secrets from a request.
+#[derive(Clone)]
+pub(crate) struct Refused(pub String);
+
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let (code, _) = self.code();
         let mut response = (code, axum::Json(self.body())).into_response();
-        if matches!(self, ApiError::Overloaded(_) | ApiError::Unavailable(_)) {
-            response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+        let cause = if let ApiError::InList { cause, .. } = &self { cause } else { &self };
+        let header = match cause {
+            ApiError::Overloaded(_) | ApiError::Unavailable(_) => Some((header::RETRY_AFTER, HeaderValue::from(1))),
+            ApiError::Limited { retry_after_s, .. } => Some((header::RETRY_AFTER, HeaderValue::from(*retry_after_s))),
+            ApiError::Unauthenticated(_) => Some((header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"))),
+            _ => None,
+        };
+        response.headers_mut().extend(header);
+        if matches!(cause, ApiError::Unauthenticated(_) | ApiError::Forbidden(_) | ApiError::Limited { .. }) {
+            response.extensions_mut().insert(Refused(self.to_string()));
         }
         response
     }
@@ -210,6 +234,9 @@ impl From<Refusal> for ApiError {
         let text = refusal.to_string();
         match refusal {
             Refusal::InList { index, cause } => ApiError::from(*cause).in_list(index),
+            Refusal::Forbidden { .. } => ApiError::Forbidden(text),
+            Refusal::TooManyQueued { .. } => ApiError::Limited { message: text, retry_after_s: 60 },
+            Refusal::Missing { .. } => ApiError::NotFound(text),
             Refusal::NameTaken { .. } | Refusal::Exists { .. } => ApiError::AlreadyExists(text),
             Refusal::Pool(fault) => match *fault {
                 PoolError::NoPool { .. } | PoolError::NoRule { .. } => ApiError::NotFound(text),
@@ -241,6 +268,7 @@ impl From<Refusal> for ApiError {
             | Refusal::TokenKeyRefused { .. }
             | Refusal::OtherUid { .. }
             | Refusal::Full { .. }
+            | Refusal::AccessLimit { .. }
             | Refusal::NeedsLevel { .. }
             | Refusal::LevelStays { .. }
             | Refusal::StaysInDoubt { .. }

@@ -1,14 +1,17 @@
 //! `GET /explain/{ns}/{name}`: explains why a workload is queued, or why it runs where it does.
 
 use axum::Json;
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, Query};
+use coordinator::handle::View;
 use engine::reasons::Explanation;
+use engine::state::Workload;
 use engine::{Phase, plan};
 use serde::Serialize;
 
 use super::Api;
 use super::errors::ApiError;
 use super::params::Params;
+use super::sign_in::{Session, Veil};
 use super::words;
 use super::workloads::{key, no_workload};
 
@@ -24,16 +27,22 @@ pub struct ExplanationResponse {
 
 /// `GET /explain/{ns}/{name}`
 pub async fn get(
-    State(api): State<Api>,
+    api: Api,
     Path(path): Path<(String, String)>,
     Query(params): Query<Params>,
 ) -> Result<Json<ExplanationResponse>, ApiError> {
     let key = key(path)?;
-    let found = api.look_aside(params.consistency()?, key.clone(), |view, workload| {
-        plan::explain_workload(view.state, view.capacity, view.memory, view.now, workload)
-    });
+    let tenant = api.tenant();
+    let found =
+        api.look_aside(params.consistency()?, key.clone(), move |view, workload| of(view, workload, tenant.as_deref()));
     let explanation = found.await?.ok_or_else(|| no_workload(&key))?;
     Ok(Json(ExplanationResponse { text: text(&explanation), explanation }))
+}
+
+/// Explains a workload, without the names that a tenant may not see.
+pub fn of(view: &View<'_>, workload: &Workload, tenant: Option<&Session>) -> Explanation {
+    let explanation = plan::explain_workload(view.state, view.capacity, view.memory, view.now, workload);
+    Veil::over(tenant, view.state, workload, explanation)
 }
 
 /// Returns an explanation as lines of text.

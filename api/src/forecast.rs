@@ -2,10 +2,10 @@
 //! thread, and the future is simulated on another one.
 
 use axum::Json;
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, Query};
 use engine::ahead::{Changes, Edit, Forecast, forecast, whatif};
 use engine::capacity::Capacity;
-use engine::plan::{PlannerMemory, explain_workload};
+use engine::plan::PlannerMemory;
 use protocol::ids::UnixMs;
 use serde::Deserialize;
 use tokio::sync::Semaphore;
@@ -14,6 +14,7 @@ use super::Api;
 use super::body::RequestBody;
 use super::errors::ApiError;
 use super::params::Params;
+use super::sign_in::Veil;
 use super::workloads::{key, no_workload};
 use coordinator::handle::Consistency;
 
@@ -34,27 +35,31 @@ pub struct WhatIfRequest {
 
 /// `GET /forecast/{ns}/{name}`: when a workload is expected to start, and on what that depends.
 pub async fn get_forecast(
-    State(api): State<Api>,
+    api: Api,
     Path(path): Path<(String, String)>,
     Query(params): Query<Params>,
 ) -> Result<Json<Forecast>, ApiError> {
     let key = key(path)?;
-    let wanted = key.clone();
+    let (wanted, tenant) = (key.clone(), api.tenant());
     let found = simulate(&api, params.consistency()?, move |state, capacity, memory, now| {
-        forecast(state, capacity, memory, now, &wanted)
+        let (before, tenant) = (state.clone(), tenant.as_deref());
+        let workload =
+            before.workload(&wanted).filter(|workload| tenant.is_none_or(|tenant| tenant.sees(&before, workload)))?;
+        forecast(state, capacity, memory, now, &wanted).map(|forecast| Veil::over(tenant, &before, workload, forecast))
     });
     if let Some(forecast) = found.await? {
         return Ok(Json(forecast));
     }
-    let ended = api.look_aside(params.consistency()?, key.clone(), |view, workload| {
-        Forecast::of_none(explain_workload(view.state, view.capacity, view.memory, view.now, workload).summary)
+    let tenant = api.tenant();
+    let ended = api.look_aside(params.consistency()?, key.clone(), move |view, workload| {
+        Forecast::of_none(crate::explain::of(view, workload, tenant.as_deref()).summary)
     });
     ended.await?.map(Json).ok_or_else(|| no_workload(&key))
 }
 
 /// `POST /whatif` with `{"edits": [...]}`: the workloads for which the edits would make a
 /// difference.
-pub async fn post_whatif(State(api): State<Api>, body: RequestBody) -> Result<Json<Changes>, ApiError> {
+pub async fn post_whatif(api: Api, body: RequestBody) -> Result<Json<Changes>, ApiError> {
     let WhatIfRequest { mut edits } = body.parse()?;
     if edits.is_empty() || edits.len() > MAX_EDITS {
         let given = edits.len();

@@ -2,7 +2,7 @@
 //! gone.
 
 use axum::Json;
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::response::{IntoResponse, Response};
 use engine::commands::{Command, MAX_REASON};
 use protocol::api::{ForgetRequest, Status};
@@ -18,7 +18,7 @@ use coordinator::handle::Consistency;
 /// `POST …/namespaces/{ns}/workloads/{name}/forget`: returns the workload, with a warning about the
 /// consequences.
 pub async fn post(
-    State(api): State<Api>,
+    api: Api,
     Path(path): Path<(String, String)>,
     dry_run: DryRun,
     body: RequestBody,

@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 
@@ -25,7 +24,7 @@ pub async fn healthz() -> &'static str {
 
 /// `GET /readyz`: one line for each condition, with `[+]` or `[-]`. The status code is 503 if one
 /// fails. Lines with `[!]` are warnings.
-pub async fn readyz(State(api): State<Api>) -> Response {
+pub async fn readyz(api: Api) -> Response {
     let look = api.handle().read(Consistency::Stale, |view| (view.status.clone(), view.state.level));
     let known = match tokio::time::timeout(CORE_TIMEOUT, look).await {
         Ok(Ok(known)) => Some(known),

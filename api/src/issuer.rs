@@ -2,7 +2,6 @@
 //! Connect Discovery 1.0) and its public keys.
 
 use axum::Json;
-use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use protocol::workload::{SpecError, WorkloadSpec};
@@ -22,7 +21,7 @@ pub const KEYS: &str = "/openid/v1/jwks";
 const CACHE_FOR: &str = "public, max-age=300";
 
 /// `GET /.well-known/openid-configuration`
-pub async fn configuration(State(api): State<Api>) -> Result<Response, ApiError> {
+pub async fn configuration(api: Api) -> Result<Response, ApiError> {
     let issuer = api.settings().issuer.as_ref().ok_or_else(|| ApiError::NotFound(NOT_ISSUED.to_owned()))?;
     Ok(cacheable(json!({
         "issuer": issuer.to_string(),
@@ -36,7 +35,7 @@ pub async fn configuration(State(api): State<Api>) -> Result<Response, ApiError>
 
 /// `GET /openid/v1/jwks`: returns the keys of all replicas, even if this one issues no tokens.
 /// Without a quorum, these are the keys that this replica knows.
-pub async fn keys(State(api): State<Api>) -> Result<Response, ApiError> {
+pub async fn keys(api: Api) -> Result<Response, ApiError> {
     let look = |view: &View<'_>| key_set(&view.state.token_keys, view.now.max(view.state.now));
     let keys = match api.read(Consistency::Linearizable, look).await {
         Ok(keys) => keys,

@@ -3,7 +3,7 @@
 //! state of their own is a buffer of recent events for watches, and a few caches.
 //!
 //! The API follows the conventions of Kubernetes where there are any. Requests are JSON or YAML,
-//! responses JSON. This version serves plain HTTP without a login.
+//! responses JSON. `routes` has the role that each route needs, and `sign_in` enforces it.
 
 mod admission;
 pub mod archive;
@@ -35,7 +35,9 @@ pub mod reasons;
 pub mod restored;
 mod revocations;
 pub mod ring;
+pub mod routes;
 pub mod server;
+pub mod sign_in;
 mod submission;
 pub mod supply;
 mod upgrade;
@@ -48,11 +50,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::{DefaultBodyLimit, Request, State};
+use axum::extract::{DefaultBodyLimit, FromRequestParts, Request, State};
 use axum::http::Uri;
+use axum::http::request::Parts;
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::routing::get;
 use protocol::workload::DefaultRequests;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -61,7 +64,9 @@ use self::errors::ApiError;
 use self::metrics::HttpMetrics;
 use self::reasons::Reasons;
 use self::ring::Ring;
+use self::routes::RouteTable;
 use self::server::ConnectionLimits;
+use self::sign_in::{Gate, Session};
 use coordinator::handle::{Consistency, Handle, View};
 use coordinator::identity::workload_tokens::IssuerUrl;
 use coordinator::run::Running;
@@ -84,6 +89,8 @@ pub struct Settings {
     pub allowed_hosts: Vec<String>,
     /// The requests of pods in manifests that have none.
     pub default_requests: DefaultRequests,
+    /// Sign-in; with `None`, everybody may do everything.
+    pub gate: Option<Arc<Gate>>,
     /// Ends long-lived responses (watches, logs, events, dashboards) when it is cancelled.
     pub stopping: CancellationToken,
 }
@@ -97,18 +104,28 @@ impl Default for Settings {
             issuer: None,
             allowed_hosts: vec![],
             default_requests: DefaultRequests::default(),
+            gate: None,
             stopping: CancellationToken::new(),
         }
     }
 }
 
-/// State that all handlers share. It is cheap to clone.
+/// State that all handlers share, and the session of one request. It is cheap to clone.
 #[derive(Clone)]
-pub struct Api(Arc<Inner>);
+pub struct Api(Arc<Inner>, Option<Arc<Session>>);
+
+impl FromRequestParts<Api> for Api {
+    type Rejection = std::convert::Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self, Self::Rejection> {
+        Ok(Self(api.0.clone(), parts.extensions.get().cloned()))
+    }
+}
 
 struct Inner {
     handle: Handle,
     settings: Settings,
+    routes: RouteTable,
     ring: Arc<Ring>,
     metrics: HttpMetrics,
     reasons: Arc<Reasons>,
@@ -121,16 +138,26 @@ impl Api {
     fn new(handle: Handle, settings: Settings) -> Self {
         let reasons = Arc::<Reasons>::default();
         let ring = Ring::follow(handle.clone(), &settings, reasons.clone());
-        Self(Arc::new(Inner {
+        let inner = Inner {
             handle,
             settings,
+            routes: routes::table(),
             ring,
             metrics: HttpMetrics::default(),
             reasons,
             pool_summaries: Arc::default(),
             pages: crate::pages::PageCache::default(),
             dashboard_permits: dashboard::DashboardPermits::default(),
-        }))
+        };
+        let api = Self(Arc::new(inner), None);
+        if let Some(gate) = &api.settings().gate {
+            tokio::spawn(gate.clone().follow(api.clone()));
+        }
+        api
+    }
+
+    fn routes(&self) -> &RouteTable {
+        &self.0.routes
     }
 
     /// Returns the handle to the coordinator.
@@ -179,8 +206,12 @@ impl Api {
         consistency: Consistency,
         look: impl FnOnce(&View<'_>) -> T + Send + 'static,
     ) -> Result<T, ApiError> {
+        // The session began with an older copy of the state, which may lack a revocation.
+        let session = self.session().cloned();
+        let look =
+            move |view: &View<'_>| session.map_or(Ok(()), |session| session.check(view.state)).map(|()| look(view));
         match tokio::time::timeout(self.settings().timeout, self.handle().read(consistency, look)).await {
-            Ok(answer) => Ok(answer?),
+            Ok(answer) => answer?,
             Err(_) => Err(coordinator::handle::ReadError::NoQuorum.into()),
         }
     }
@@ -203,46 +234,12 @@ fn probes(api: Api) -> Router {
 }
 
 fn routes(api: Api) -> Router {
-    Router::new()
-        .merge(resources())
-        .route("/backup", get(backup::get))
-        .route("/restored", get(restored::get))
-        .route("/capacity", get(capacity::get))
-        .route("/explain/{namespace}/{name}", get(explain::get))
-        .route("/forecast/{namespace}/{name}", get(forecast::get_forecast))
-        .route("/whatif", post(forecast::post_whatif))
-        .route("/upgrade", get(upgrade::get).post(upgrade::post))
-        .route("/revocations", get(revocations::get).post(revocations::post))
-        .route("/logs/{namespace}/{name}", get(logs::get))
-        .route("/dashboard/{namespace}/{name}", post(dashboard::post))
-        .route("/healthz", get(health::healthz))
-        .route("/readyz", get(health::readyz))
-        .route("/metrics", get(metrics::get))
-        .route(issuer::CONFIGURATION, get(issuer::configuration))
-        .route(issuer::KEYS, get(issuer::keys))
-        .merge(crate::pages::routes())
+    routes::all()
+        .router
         .fallback(unknown_path)
         .method_not_allowed_fallback(unsupported_method)
         .layer(middleware::from_fn_with_state(api.clone(), wrap_request))
         .with_state(api)
-}
-
-fn resources() -> Router<Api> {
-    let path = |rest: &str| format!("{ROOT}{rest}");
-    Router::new()
-        .route(&path("/workloads"), get(listing::list_all).post(bulk::create))
-        .route(&path("/namespaces/{namespace}/workloads"), get(listing::list).post(workloads::create))
-        .route(&path("/namespaces/{namespace}/workloads/{name}"), get(workloads::get).delete(workloads::delete))
-        .route(&path("/namespaces/{namespace}/workloads/{name}/cancel"), post(workloads::cancel))
-        .route(&path("/namespaces/{namespace}/workloads/{name}/forget"), post(forget::post))
-        .route(&path("/namespaces/{namespace}/workloads/{name}/resume"), post(restored::resume))
-        .merge(config::routes())
-        .route(&path("/clusters"), get(clusters::list))
-        .route(&path("/clusters/{name}"), get(clusters::get).delete(cordons::remove))
-        .route(&path("/clusters/{name}/cordon"), post(cordons::cordon))
-        .route(&path("/clusters/{name}/uncordon"), post(cordons::uncordon))
-        .route(&path("/clusters/{name}/drain"), post(cordons::drain))
-        .route(&path("/clusters/{name}/nodes"), get(clusters::nodes))
 }
 
 /// The sockets of a coordinator's API, and the settings that its operator chooses.
@@ -256,6 +253,8 @@ pub struct Listeners {
     pub allowed_hosts: Vec<String>,
     /// The requests of pods that have none ([`Settings::default_requests`]).
     pub default_requests: DefaultRequests,
+    /// Sign-in ([`Settings::gate`]).
+    pub gate: Option<Arc<Gate>>,
 }
 
 /// Serves the API and the pages of a coordinator in this process until the coordinator stops.
@@ -272,18 +271,21 @@ pub fn serve_beside(running: &Running, listeners: Listeners) -> std::io::Result<
     let address = http.local_addr()?;
     let (handle, issuer) = (running.handle.clone(), running.workload_issuer.clone());
     running.spawn_beside(|stopping| async move {
+        let tls = listeners.gate.as_ref().and_then(|gate| gate.tls());
         let settings = Settings {
             stopping: stopping.clone(),
+            gate: listeners.gate,
             issuer,
             allowed_hosts: listeners.allowed_hosts,
             default_requests: listeners.default_requests,
             ..Settings::default()
         };
         let (api, limits) = (Api::new(handle, settings), ConnectionLimits::default());
-        let serving = server::serve(http, routes(api.clone()), limits, stopping.clone());
+        let serving = server::serve(http, tls, routes(api.clone()), limits, stopping.clone());
         match probes_socket {
             Some(socket) => {
-                let (served, probed) = tokio::join!(serving, server::serve(socket, probes(api), limits, stopping));
+                let (served, probed) =
+                    tokio::join!(serving, server::serve(socket, None, probes(api), limits, stopping));
                 served.and(probed)
             }
             None => serving.await,
@@ -301,13 +303,16 @@ async fn wrap_request(State(api): State<Api>, mut request: Request, next: Next) 
     DefaultBodyLimit::max(if takes_lists { protocol::api::MAX_LIST_BYTES } else { body::MAX_BODY }).apply(&mut request);
     let counted = metrics::RequestTimer::begin(&request);
     let limit = api.settings().timeout * 2;
-    let response = match origin::check(&request, &api.settings().allowed_hosts) {
-        Ok(()) => tokio::time::timeout(limit, next.run(request)).await.unwrap_or_else(|_| {
-            ApiError::Unavailable(format!("no response within {}", words::span(limit.as_millis() as u64)))
-                .into_response()
-        }),
-        Err(refused) => refused.into_response(),
+    let response = async {
+        match (&api.settings().gate, origin::check(&request, &api.settings().allowed_hosts)) {
+            (_, Err(refused)) => refused.into_response(),
+            (Some(gate), Ok(())) => Box::pin(sign_in::guard::run(&api, gate, request, next)).await,
+            (None, Ok(())) => next.run(request).await,
+        }
     };
+    let response = tokio::time::timeout(limit, response).await.unwrap_or_else(|_| {
+        ApiError::Unavailable(format!("no response within {}", words::span(limit.as_millis() as u64))).into_response()
+    });
     counted.end(api.metrics(), &response);
     response
 }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, Query};
 use axum::response::{IntoResponse, Response};
 use protocol::api::{List, WorkloadObject};
 use protocol::ids::{LogIndex, Namespace, WorkloadKey};
@@ -26,21 +26,17 @@ use coordinator::handle::Consistency;
 const BATCH_SIZE: usize = 250;
 
 /// `GET /apis/tidewater.dev/v1/workloads`
-pub async fn list_all(State(api): State<Api>, Query(params): Query<Params>) -> Result<Response, ApiError> {
+pub async fn list_all(api: Api, Query(params): Query<Params>) -> Result<Response, ApiError> {
     list_or_watch(api, None, params).await
 }
 
 /// `GET …/namespaces/{ns}/workloads`
-pub async fn list(
-    State(api): State<Api>,
-    Path(namespace): Path<String>,
-    Query(params): Query<Params>,
-) -> Result<Response, ApiError> {
+pub async fn list(api: Api, Path(namespace): Path<String>, Query(params): Query<Params>) -> Result<Response, ApiError> {
     list_or_watch(api, Some(Namespace::new(namespace)?), params).await
 }
 
 async fn list_or_watch(api: Api, namespace: Option<Namespace>, params: Params) -> Result<Response, ApiError> {
-    let filter = WorkloadFilter { namespace, name: params.selected_name()?.map(str::to_owned) };
+    let filter = WorkloadFilter { namespace, name: params.selected_name()?.map(str::to_owned), tenant: api.tenant() };
     let consistency = params.consistency()?;
     if !params.switch("watch")? {
         let page = Page::from_params(&params, list_name(&filter))?;
@@ -142,7 +138,7 @@ async fn read_page(
             // Otherwise it is the current number less those that were already shown, which is an
             // estimate if workloads came or went since the first page.
             let left = batch.count.saturating_sub(page.shown_including(count)).max(1);
-            let remaining = Some(left).filter(|_| filter.name.is_none());
+            let remaining = Some(left).filter(|_| filter.name.is_none() && filter.tenant.is_none());
             break (version, Some(Remainder { after: last.to_string(), remaining }));
         }
     };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, Query};
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use engine::state::{Attempt, Workload};
@@ -46,7 +46,7 @@ struct LogRequest {
 /// `GET /logs/{ns}/{name}?follow=&attempt=&worker=`. With `follow`, the response continues until
 /// the attempt ends, and the log of a queued workload begins with its first attempt.
 pub async fn get(
-    State(api): State<Api>,
+    api: Api,
     Path(path): Path<(String, String)>,
     Query(params): Query<Params>,
 ) -> Result<Response, ApiError> {

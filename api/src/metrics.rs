@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use axum::extract::{MatchedPath, Request, State};
+use axum::extract::{MatchedPath, Request};
 use axum::http::{Method, header};
 use axum::response::{IntoResponse, Response};
 use prometheus_client::encoding::text;
@@ -98,7 +98,7 @@ impl RequestTimer {
 }
 
 /// `GET /metrics`
-pub async fn get(State(api): State<Api>) -> Result<Response, ApiError> {
+pub async fn get(api: Api) -> Result<Response, ApiError> {
     let gauges = api.read_aside(Consistency::Stale, Gauges::read).await?;
     let mut shown = String::new();
     gauges

@@ -19,6 +19,7 @@ use protocol::placement::members;
 use protocol::resources::Resources;
 use protocol::workload::{Framework, WorkloadSpec};
 
+use super::sign_in::{Session, Veil};
 use super::supply::{self, ClusterPhase};
 use super::words;
 use coordinator::handle::{View, by_name};
@@ -38,6 +39,9 @@ pub struct WorkloadCopy {
     pub queue_position: Option<u64>,
     /// Why it is queued, if the last plan has it.
     reason: Option<String>,
+    /// The workloads that the reason names.
+    blockers: Vec<String>,
+    veil: Option<Arc<Veil>>,
 }
 
 impl WorkloadCopy {
@@ -50,12 +54,26 @@ impl WorkloadCopy {
             region: cluster.map(|c| c.info.region.clone()),
             queue_position: waiting.map(|w| w.place),
             reason: waiting.map(|waiting| words::message(workload, Some(waiting))),
+            blockers: waiting.map(Veil::named_by).unwrap_or_default(),
+            veil: None,
         }
     }
 
     /// Completes a workload that was loaded from the archive.
     pub fn archived(workload: Workload, region: Option<Region>) -> Self {
-        Self { reason: None, workload: Arc::new(workload), region, queue_position: None }
+        Self { reason: None, workload: Arc::new(workload), region, queue_position: None, blockers: vec![], veil: None }
+    }
+
+    /// Returns a copy that hides the names of workloads that a tenant may not see.
+    pub fn shown_to(self, tenant: Option<&Session>) -> Self {
+        let veil = tenant
+            .map(|tenant| tenant.with_state(|state| Veil::of(tenant, state, &self.workload, self.blockers.clone())));
+        Self { veil: veil.filter(|veil| !veil.is_empty()).map(Arc::new), ..self }
+    }
+
+    /// Returns true if it hides a name.
+    pub fn is_veiled(&self) -> bool {
+        self.veil.is_some()
     }
 
     /// Returns the workload as an object of the API.
@@ -76,7 +94,8 @@ impl WorkloadCopy {
 
     fn status(&self) -> WorkloadStatus {
         let workload = &self.workload;
-        WorkloadStatus {
+        let mut status = WorkloadStatus {
+            submitted_by: workload.submitter.as_ref().map(|submitter| submitter.user.clone()),
             phase: workload.phase.to_string(),
             message: self.reason.clone().unwrap_or_else(|| words::message(workload, None)),
             // A committed workload always has exactly one framework.
@@ -96,7 +115,14 @@ impl WorkloadCopy {
             region: self.region.clone(),
             attempts: workload.attempts.iter().map(|a| attempt(workload, a)).collect(),
             timeline: workload.timeline.iter().map(timeline_entry).collect(),
+        };
+        if let Some(veil) = &self.veil {
+            let stops =
+                status.attempts.iter_mut().flat_map(|attempt| &mut attempt.stop).map(|stop| &mut stop.requested_by);
+            let timeline = status.timeline.iter_mut().map(|moment| &mut moment.message);
+            stops.chain(timeline).chain([&mut status.message]).for_each(|text| veil.text(text));
         }
+        status
     }
 }
 
@@ -161,7 +187,7 @@ fn timeline_entry(entry: &TimelineEntry) -> MomentStatus {
 }
 
 /// Returns a cluster as an object of the API.
-pub fn cluster(view: &View<'_>, cluster: &Cluster) -> ClusterObject {
+pub fn cluster(view: &View<'_>, cluster: &Cluster, tenant: Option<&Session>) -> ClusterObject {
     let supplies = supply::by_sku(view, cluster);
     let all = supply::all(&supplies);
     let name = &cluster.info.name;
@@ -194,7 +220,7 @@ pub fn cluster(view: &View<'_>, cluster: &Cluster) -> ClusterObject {
                 since: words::timestamp(cordon.since),
                 reason: cordon.reason.clone(),
                 message: words::cordoned(name, cordon),
-                drain: cordon.drain.as_ref().map(|drain| drain_status(view, name, drain)),
+                drain: cordon.drain.as_ref().map(|drain| drain_status(view, name, drain, tenant)),
             }),
         },
     }
@@ -213,7 +239,7 @@ fn certificate_warning(view: &View<'_>, cluster: &ClusterName) -> Option<String>
 }
 
 /// Returns the progress of a drain.
-fn drain_status(view: &View<'_>, cluster: &ClusterName, drain: &Drain) -> DrainStatus {
+fn drain_status(view: &View<'_>, cluster: &ClusterName, drain: &Drain, tenant: Option<&Session>) -> DrainStatus {
     let mut status = DrainStatus {
         since: words::timestamp(drain.since),
         force: drain.force,
@@ -239,7 +265,7 @@ fn drain_status(view: &View<'_>, cluster: &ClusterName, drain: &Drain) -> DrainS
             DrainEffect::Unobservable => (&mut status.unseen, &mut status.unseen_count),
         };
         *count += 1;
-        if names.len() < MAX_NAMED {
+        if names.len() < MAX_NAMED && tenant.is_none_or(|tenant| tenant.sees(view.state, workload)) {
             names.push(workload.key.to_string());
         }
     }

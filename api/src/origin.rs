@@ -1,42 +1,41 @@
-//! Protection against requests from other web sites. The API has no login, and a browser lets any
-//! web page send requests to services on the user's machine. Browsers put the page's host into
+//! Protection against requests from other web sites. A browser lets any web page send requests to
+//! services on the user's machine, and these may not require sign-in. Browsers put the page's host into
 //! `Host` or `Origin`, and pages can change neither.
 //!
 //! - A page can let its own host name resolve to this server (DNS rebinding). Both headers then
 //!   have that name. So only names are accepted that no other site can have: IP addresses, and names
 //!   that are resolved in a private network alone. Others must be allowed by a setting. On loopback
-//!   addresses, only localhost and IP addresses need none.
+//!   addresses, only localhost and IP addresses need none. With HTTPS, the certificate decides.
 //! - A request from a page to this server's real address has the page's `Origin`. Such requests may
 //!   not change anything. Browsers decide what the page may read.
 
 use std::net::IpAddr;
 
-use axum::extract::{ConnectInfo, Request};
+use axum::extract::Request;
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderName, Method, Uri, header};
-use tokio::net::TcpStream;
 
 use super::errors::ApiError;
-
-/// Whether a connection uses a loopback address.
-#[derive(Debug, Clone, Copy)]
-pub struct OnLoopback(bool);
-
-impl OnLoopback {
-    /// Returns it for a connection.
-    pub fn of(socket: &TcpStream) -> Self {
-        // If the connection is already closed, the result does not matter.
-        Self(socket.local_addr().is_ok_and(|at| at.ip().to_canonical().is_loopback()))
-    }
-}
+use super::server::Peer;
 
 /// Checks where a request comes from.
 ///
 /// # Errors
 /// [`ApiError::Forbidden`] if it may come from another web site.
 pub fn check(request: &Request, allowed_hosts: &[String]) -> Result<(), ApiError> {
-    let on_loopback = request.extensions().get::<ConnectInfo<OnLoopback>>().is_some_and(|info| info.0.0);
-    check_headers(request.method(), request.uri(), request.headers(), on_loopback, allowed_hosts)
+    let peer = request.extensions().get::<Peer>();
+    let host = peer
+        .filter(|peer| peer.is_tls)
+        .and_then(|_| Authority::try_from(request.headers().get(header::HOST)?.as_bytes()).ok());
+    let certified = host.map(|host| [without_dot(host.host()).to_owned()]);
+    let allowed_hosts = certified.as_ref().map_or(allowed_hosts, |host| host);
+    check_headers(
+        request.method(),
+        request.uri(),
+        request.headers(),
+        peer.is_some_and(|peer| peer.on_loopback),
+        allowed_hosts,
+    )
 }
 
 fn check_headers(

@@ -2,7 +2,7 @@
 //! backup was restored, and resuming them.
 
 use axum::Json;
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use engine::commands::Command;
 use engine::state::RestoreStatus;
 use protocol::api::WorkloadObject;
@@ -14,7 +14,7 @@ use super::workloads::{end, key, no_workload};
 use coordinator::handle::Consistency;
 
 /// `GET /restored`
-pub async fn get(State(api): State<Api>) -> Result<Json<RestoreStatus>, ApiError> {
+pub async fn get(api: Api) -> Result<Json<RestoreStatus>, ApiError> {
     let open = api.read(Consistency::Linearizable, |view| view.state.restore_status()).await?;
     open.map(Json).ok_or_else(|| ApiError::NotFound("no backup was restored here: nothing is in doubt".into()))
 }
@@ -22,7 +22,7 @@ pub async fn get(State(api): State<Api>) -> Result<Json<RestoreStatus>, ApiError
 /// `POST …/namespaces/{ns}/workloads/{name}/resume`: treats the workload like any other again, and
 /// returns it.
 pub async fn resume(
-    State(api): State<Api>,
+    api: Api,
     Path(path): Path<(String, String)>,
     dry_run: DryRun,
 ) -> Result<Json<WorkloadObject>, ApiError> {

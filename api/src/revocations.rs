@@ -1,7 +1,7 @@
 //! Revocation of certificates, for stolen keys and machines that are gone.
 
 use axum::Json;
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use coordinator::handle::{Consistency, ReplicaStatus, View};
 use engine::commands::Command;
 use protocol::api::{Revocation, RevocationRequest, RevocationStatus};
@@ -15,18 +15,15 @@ use super::workloads::submit;
 use super::{Api, words};
 
 /// `GET /revocations`
-pub async fn get(State(api): State<Api>, Query(params): Query<Params>) -> Result<Json<RevocationStatus>, ApiError> {
+pub async fn get(api: Api, Query(params): Query<Params>) -> Result<Json<RevocationStatus>, ApiError> {
     Ok(Json(api.read(params.consistency()?, status).await?))
 }
 
 /// `POST /revocations`: makes all certificates useless that an identity has now. Can safely be repeated.
-pub async fn post(
-    State(api): State<Api>,
-    dry_run: DryRun,
-    body: RequestBody,
-) -> Result<Json<RevocationStatus>, ApiError> {
+pub async fn post(api: Api, dry_run: DryRun, body: RequestBody) -> Result<Json<RevocationStatus>, ApiError> {
     let RevocationRequest { identity } = body.parse()?;
     let whose: Identity = identity.parse().map_err(|error| ApiError::Malformed(format!("identity: {error}")))?;
+    api.note_objects([(&whose, None)]);
     if let Identity::Replica(id) = &whose {
         let remaining = api.read(Consistency::Linearizable, |view| view.status.clone()).await?;
         check_remaining(remaining, *id)?;

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use engine::state::Workload;
-use protocol::ids::{LogIndex, Uid, WorkloadKey};
+use protocol::ids::{LogIndex, PoolName, Uid, WorkloadKey};
 use protocol::workload::WorkloadSpec;
 use tokio::sync::{broadcast, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -21,6 +21,7 @@ use super::Settings;
 use super::archive::{self, FoundWorkload};
 use super::objects::{self, WorkloadCopy};
 use super::reasons::Reasons;
+use super::sign_in::Session;
 use coordinator::handle::{Change, Consistency, DeletedWorkload, Handle, View};
 
 /// The time within which changes are collected into one batch, so that the core does not have to
@@ -35,7 +36,7 @@ const MAX_EXTRA: usize = 4 * protocol::api::MAX_LIST_ITEMS;
 enum EventKind {
     Added(Box<WorkloadCopy>),
     Modified(Box<WorkloadCopy>),
-    Deleted(Arc<WorkloadSpec>),
+    Deleted(Arc<WorkloadSpec>, Option<PoolName>),
 }
 
 /// An event. Its text is created once, when the first watch needs it.
@@ -55,6 +56,24 @@ impl WorkloadEvent {
         Self { position, key, uid, kind, line: OnceLock::new() }
     }
 
+    /// Returns the line for a tenant, or `None` if the workload is another's.
+    pub fn line_for(&self, since: LogIndex, tenant: Option<&Session>) -> Option<Arc<str>> {
+        let Some(session) = tenant else { return Some(self.line(since)) };
+        let (copy, pool) = match &self.kind {
+            EventKind::Added(copy) | EventKind::Modified(copy) => (Some(copy), Some(&copy.workload.pool)),
+            EventKind::Deleted(_, pool) => (None, pool.as_ref()),
+        };
+        session.with_state(|state| session.sees_in(&state.pools, &self.key.namespace, pool)).then_some(())?;
+        let veiled = copy.map(|copy| WorkloadCopy::clone(copy).shown_to(tenant)).filter(WorkloadCopy::is_veiled);
+        let Some(veiled) = veiled.map(Box::new) else { return Some(self.line(since)) };
+        let kind = if matches!(self.kind, EventKind::Added(_)) {
+            EventKind::Added(veiled)
+        } else {
+            EventKind::Modified(veiled)
+        };
+        Some(Self::new(self.position, self.key.clone(), self.uid, kind).line(since))
+    }
+
     /// Returns the event as a line of a watch that has reported everything up to `since`, including
     /// the line break.
     pub fn line(&self, since: LogIndex) -> Arc<str> {
@@ -68,7 +87,7 @@ impl WorkloadEvent {
         let line = self.line.get_or_init(|| match &self.kind {
             EventKind::Added(copy) => super::watch::line("ADDED", &copy.object()),
             EventKind::Modified(copy) => super::watch::line("MODIFIED", &copy.object()),
-            EventKind::Deleted(spec) => {
+            EventKind::Deleted(spec, _) => {
                 let mut object = objects::without_status(&self.key, self.uid, spec);
                 object.metadata.resource_version = Some(self.position.to_string());
                 super::watch::line("DELETED", &object)
@@ -298,7 +317,8 @@ fn events(
     // Deletions are reported even for workloads that were created in the same batch: another read
     // may have seen them.
     let gone = gone.into_iter().filter(|(index, _)| *index > head);
-    let gone = gone.map(|(index, left)| WorkloadEvent::new(index, left.key, left.uid, EventKind::Deleted(left.spec)));
+    let gone = gone
+        .map(|(index, left)| WorkloadEvent::new(index, left.key, left.uid, EventKind::Deleted(left.spec, left.pool)));
     let now = now.filter_map(|(changed_at, copy)| Some((changed_at, Box::new(copy?))));
     let now = now.map(|(changed_at, copy)| {
         let (position, key, uid) = (position(&copy.workload, changed_at), copy.workload.key.clone(), copy.workload.uid);

@@ -7,20 +7,33 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use access::Verified;
+use access::tls::{ServerTls, user_of};
 use axum::Router;
-use axum::extract::ConnectInfo;
 use axum::http::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::origin::OnLoopback;
+/// The other end of a request's connection.
+#[derive(Debug, Clone)]
+pub struct Peer {
+    /// Its address.
+    pub address: IpAddr,
+    /// True if the connection uses a loopback address.
+    pub on_loopback: bool,
+    /// True if the connection is encrypted.
+    pub is_tls: bool,
+    /// The user of its certificate.
+    pub user: Option<Arc<Verified>>,
+}
 
 /// Limits on connections.
 #[derive(Debug, Clone, Copy)]
@@ -40,6 +53,8 @@ impl Default for ConnectionLimits {
     }
 }
 
+/// The first byte of a TLS handshake. No HTTP method begins with it.
+const HANDSHAKE: u8 = 0x16;
 /// The time that short requests have to end when the server stops.
 const GRACE: Duration = Duration::from_secs(2);
 /// The pause after a connection that could not be accepted, for example because there are too many
@@ -54,6 +69,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// The listener can't be set up.
 pub async fn serve(
     listener: TcpListener,
+    tls: Option<Arc<ServerTls>>,
     router: Router,
     limits: ConnectionLimits,
     stop: CancellationToken,
@@ -77,7 +93,7 @@ pub async fn serve(
             continue;
         };
         let (router, stop) = (router.clone(), stop.clone());
-        connections.spawn(handle(socket, router, limits.idle, stop, (slot, place)));
+        connections.spawn(handle(socket, tls.clone(), router, limits.idle, stop, (slot, place)));
     }
     drop(listener);
     connections.close();
@@ -88,16 +104,40 @@ pub async fn serve(
 
 async fn handle(
     socket: TcpStream,
+    tls: Option<Arc<ServerTls>>,
     router: Router,
     idle: Duration,
     stop: CancellationToken,
-    _places: (OwnedSemaphorePermit, CountedConnection),
+    places: (OwnedSemaphorePermit, CountedConnection),
 ) {
-    let on_loopback = ConnectInfo(OnLoopback::of(&socket));
+    let on_loopback = socket.local_addr().is_ok_and(|at| at.ip().to_canonical().is_loopback());
+    let peer = Peer { address: places.1.address, on_loopback, is_tls: false, user: None };
+    let Some(tls) = tls else { return speak_http(socket, peer, router, idle, stop).await };
+    // The port also takes plain HTTP, for loopback and to tell others to use HTTPS.
+    let mut first = [0];
+    let Some(Ok(Ok(_))) = stop.run_until_cancelled(tokio::time::timeout(idle, socket.peek(&mut first))).await else {
+        return;
+    };
+    if first != [HANDSHAKE] {
+        return speak_http(socket, peer, router, idle, stop).await;
+    }
+    let handshake = Box::pin(tokio::time::timeout(idle, tls.acceptor().accept(socket)));
+    let Some(Ok(Ok(stream))) = stop.run_until_cancelled(handshake).await else { return };
+    let user = stream.get_ref().1.peer_certificates().and_then(|chain| user_of(chain.first()?)).map(Arc::new);
+    Box::pin(speak_http(stream, Peer { is_tls: true, user, ..peer }, router, idle, stop)).await;
+}
+
+async fn speak_http(
+    socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    peer: Peer,
+    router: Router,
+    idle: Duration,
+    stop: CancellationToken,
+) {
     let routes = TowerToHyperService::new(router);
     // A layer would cost every request a copy of the routes and a heap allocation.
     let service = service_fn(move |mut request: Request<Incoming>| {
-        request.extensions_mut().insert(on_loopback);
+        request.extensions_mut().insert(peer.clone());
         routes.call(request)
     });
     let mut http = http1::Builder::new();
@@ -176,7 +216,7 @@ mod tests {
         let (address, stop) = (listener.local_addr().unwrap(), CancellationToken::new());
         let router = Router::new().route("/", get(|| async { "hello" }));
         let stopping = stop.clone();
-        let task = tokio::spawn(async move { serve(listener, router, limits, stopping).await.unwrap() });
+        let task = tokio::spawn(async move { serve(listener, None, router, limits, stopping).await.unwrap() });
         (address, stop, task)
     }
 

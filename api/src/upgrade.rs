@@ -1,7 +1,7 @@
 //! Rolling upgrades: the releases of all replicas, and the step that completes an upgrade.
 
 use axum::Json;
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use coordinator::handle::{Consistency, View};
 use engine::Level;
 use engine::commands::Command;
@@ -14,13 +14,13 @@ use super::params::Params;
 use super::workloads::submit;
 
 /// `GET /upgrade`
-pub async fn get(State(api): State<Api>, Query(params): Query<Params>) -> Result<Json<UpgradeStatus>, ApiError> {
+pub async fn get(api: Api, Query(params): Query<Params>) -> Result<Json<UpgradeStatus>, ApiError> {
     Ok(Json(api.read(params.consistency()?, status).await?))
 }
 
 /// `POST /upgrade`: enables the features of the new release on all replicas. Can safely be
 /// repeated.
-pub async fn post(State(api): State<Api>, dry_run: DryRun) -> Result<Json<UpgradeStatus>, ApiError> {
+pub async fn post(api: Api, dry_run: DryRun) -> Result<Json<UpgradeStatus>, ApiError> {
     let as_it_is = api.read(Consistency::Linearizable, status).await?;
     let Some(to) = as_it_is.next_feature_level.map(Level) else { return Ok(Json(as_it_is)) };
     if let Some(why) = &as_it_is.blocked_by {

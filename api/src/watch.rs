@@ -20,15 +20,18 @@ use tokio::time::Instant;
 use super::Api;
 use super::errors::ApiError;
 use super::ring::Expired;
+use super::sign_in::Session;
 use coordinator::handle::Consistency;
 
 /// Selects workloads to watch or list.
-#[derive(Debug, Clone, Default)]
+#[derive(Clone, Default)]
 pub struct WorkloadFilter {
     /// Selects one namespace.
     pub namespace: Option<Namespace>,
     /// Selects one name.
     pub name: Option<String>,
+    /// Selects those that this user may see.
+    pub tenant: Option<Arc<Session>>,
 }
 
 impl WorkloadFilter {
@@ -40,6 +43,18 @@ impl WorkloadFilter {
 
     /// Returns the selected workloads after a key (`None`: from the first), ordered by key.
     pub fn list<'a>(&self, state: &'a State, after: Option<&WorkloadKey>) -> WorkloadRecords<'a> {
+        let Some(tenant) = self.tenant.clone() else { return self.list_all(state, after) };
+        let candidates = match tenant.rights.namespaces().filter(|_| self.namespace.is_none() && self.name.is_none()) {
+            Some(own) => {
+                let after = after.cloned();
+                Box::new(own.into_iter().flat_map(move |namespace| state.list(Some(&namespace), after.as_ref())))
+            }
+            None => self.list_all(state, after),
+        };
+        Box::new(candidates.filter(move |record| tenant.sees_record(state, *record)))
+    }
+
+    fn list_all<'a>(&self, state: &'a State, after: Option<&WorkloadKey>) -> WorkloadRecords<'a> {
         let Some(name) = &self.name else { return state.list(self.namespace.as_ref(), after) };
         // No workload has an invalid name.
         let Ok(name) = WorkloadName::new(name) else { return Box::new(std::iter::empty()) };
@@ -176,7 +191,9 @@ impl WorkloadWatcher {
                 Ok((events, head)) => {
                     let since = std::mem::replace(&mut self.cursor, head);
                     let wanted = events.iter().filter(|e| self.filter.includes(&e.key));
-                    let lines: String = wanted.map(|e| e.line(since)).fold(String::new(), |all, l| all + &l);
+                    let lines: String = wanted
+                        .filter_map(|e| e.line_for(since, self.filter.tenant.as_deref()))
+                        .fold(String::new(), |all, l| all + &l);
                     if !lines.is_empty() {
                         return Some(lines.into());
                     }

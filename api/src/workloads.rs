@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, Query};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use engine::commands::{Command, DeletionTarget, Outcome, Refusal};
@@ -18,7 +18,7 @@ use protocol::workload::WorkloadSpec;
 use tokio::time::Instant;
 
 use super::admission::Admission;
-use super::archive::FoundWorkload;
+use super::archive::{FoundWorkload, find};
 use super::body::{JsonResponse, RequestBody};
 use super::dry_run::{Deletion, DryRun};
 use super::errors::ApiError;
@@ -54,7 +54,7 @@ pub fn no_workload(key: &WorkloadKey) -> ApiError {
 
 /// `GET …/namespaces/{ns}/workloads/{name}`
 pub async fn get(
-    State(api): State<Api>,
+    api: Api,
     Path(path): Path<(String, String)>,
     Query(params): Query<Params>,
 ) -> Result<Json<WorkloadObject>, ApiError> {
@@ -65,15 +65,16 @@ pub async fn get(
 
 /// Returns a workload, or `None` if it does not exist.
 pub async fn look_up(api: &Api, key: WorkloadKey, consistency: Consistency) -> Result<Option<WorkloadCopy>, ApiError> {
+    let tenant = api.tenant();
     let found = api.read_with_reasons(consistency, move |view, waiting| {
-        view.state.find(&key).map(|there| FoundWorkload::of(view, there, waiting))
+        find(view.state, &key, tenant.as_deref()).map(|there| FoundWorkload::of(view, there, waiting))
     });
     Ok(api.load_workloads(found.await?.into_iter().collect()).await?.pop())
 }
 
 /// `POST …/namespaces/{ns}/workloads`
 pub async fn create(
-    State(api): State<Api>,
+    api: Api,
     Path(namespace): Path<String>,
     Query(params): Query<Params>,
     dry_run: DryRun,
@@ -90,6 +91,7 @@ pub async fn create(
     };
     let (Entry { workload: mut object, warnings: mut all_warnings, .. }, key, uid) =
         admit(&api, entry, namespace).await?;
+    api.note_objects([(&key, None)]);
     // The specification is moved into the command, so that it is copied only once.
     let spec = Box::new(std::mem::take(&mut object.spec));
     let command = Command::Submit { key: key.clone(), uid, spec };
@@ -151,8 +153,8 @@ async fn admit(api: &Api, mut entry: Entry, namespace: Namespace) -> Result<(Ent
 /// Returns the error for a name that is in use. If its workload is being deleted, the message says
 /// when the name becomes free.
 async fn name_taken(api: &Api, key: &WorkloadKey, text: String) -> ApiError {
-    let wanted = key.clone();
-    let deleted = move |view: &View<'_>| view.state.workload(&wanted).is_some_and(|w| w.delete_requested);
+    let (wanted, tenant) = (key.clone(), api.tenant());
+    let deleted = move |view: &View<'_>| matches!(find(view.state, &wanted, tenant.as_deref()), Some(WorkloadRecord::InMemory(w)) if w.delete_requested);
     ApiError::AlreadyExists(match api.read(Consistency::Stale, deleted).await {
         Ok(true) => format!("workload {key} is being deleted: its name becomes free once its attempt has ended"),
         _ => text,
@@ -201,7 +203,7 @@ pub(super) fn warning_headers(warnings: &[String]) -> HeaderMap {
 
 /// `POST …/namespaces/{ns}/workloads/{name}/cancel?now=true&user=NAME`
 pub async fn cancel(
-    State(api): State<Api>,
+    api: Api,
     Path(path): Path<(String, String)>,
     Query(params): Query<Params>,
     dry_run: DryRun,
@@ -222,11 +224,7 @@ pub async fn cancel(
 
 /// `DELETE …/namespaces/{ns}/workloads/{name}`: returns the workload while its attempt is ending,
 /// and a `Status` once it is deleted.
-pub async fn delete(
-    State(api): State<Api>,
-    Path(path): Path<(String, String)>,
-    deletion: Deletion,
-) -> Result<Response, ApiError> {
+pub async fn delete(api: Api, Path(path): Path<(String, String)>, deletion: Deletion) -> Result<Response, ApiError> {
     let key = key(path)?;
     let what = DeletionTarget::Workload { key: key.clone(), uid: None };
     let command = deletion.command(what, Command::Delete { key: key.clone() })?;
@@ -263,7 +261,7 @@ pub async fn end(
 /// Ignores the state after a command, for callers of [`submit`] that don't need it.
 pub fn ignore_state(_: &Outcome, _: &View<'_>) {}
 
-/// Proposes a command, and again if it was certainly lost with its leader. Submissions are also
+/// Proposes a command as the request's user, and again if it was certainly lost with its leader. Submissions are also
 /// repeated if they may have taken effect, because their UID creates only one workload. Calls
 /// `look` with the state right after the command. A dry run commits nothing.
 ///
@@ -276,14 +274,18 @@ pub async fn submit<T: Send + 'static>(
     look: impl Fn(&Outcome, &View<'_>) -> T + Clone + Send + 'static,
 ) -> Result<T, ApiError> {
     if dry_run.is_on() {
-        return DryRun::apply(api, command.clone(), look).await.map_err(|e| e.about(command));
+        api.note_dry_run();
+        return DryRun::apply(api, api.as_user(command.clone()), look).await.map_err(|e| e.about(command));
     }
     let limit = api.settings().timeout;
     let deadline = Instant::now() + limit;
     let mut pause = FIRST_RETRY_DELAY;
     loop {
-        let result =
-            tokio::time::timeout_at(deadline, api.handle().propose_and_look(command.clone(), look.clone())).await;
+        let result = tokio::time::timeout_at(
+            deadline,
+            api.handle().propose_and_look(api.as_user(command.clone()), look.clone()),
+        )
+        .await;
         let result = result.unwrap_or(Err(ProposeError::Unconfirmed));
         api.metrics().proposal(&result);
         let waited = || words::span(u64::try_from(limit.as_millis()).unwrap_or(u64::MAX));

@@ -19,6 +19,7 @@ mod api_pools;
 mod api_queue;
 mod api_restored;
 mod api_revocations;
+mod api_sign_in;
 mod api_trials;
 mod api_watch;
 mod api_workloads;

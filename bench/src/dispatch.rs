@@ -268,7 +268,7 @@ fn pause(there: usize, of: usize, since: Duration) -> Duration {
 
 /// Creates a data location for each cluster that only this cluster has.
 async fn make_data(http: std::net::SocketAddr) -> Result<()> {
-    let client = reqwest::Client::new();
+    let client = access::client::plain().build()?;
     for cluster in CLUSTERS {
         let data = json!({
             "apiVersion": "tidewater.dev/v1", "kind": "DataLocation",

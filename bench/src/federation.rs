@@ -36,6 +36,8 @@ pub struct Replica {
     pub http: SocketAddr,
     /// The address for agents and other replicas.
     pub quic: SocketAddr,
+    /// Further arguments for its next start.
+    pub arguments: Vec<std::ffi::OsString>,
     process: Option<Child>,
 }
 
@@ -58,8 +60,9 @@ impl Federation {
     /// Starts this number of replicas.
     pub async fn start_replicas(program: &Path, folder: &Path, count: usize) -> Result<Self> {
         let ports = free_ports(2 * count)?;
-        let seat = |i: usize| Replica { id: i + 1, http: ports[i], quic: ports[i + count], process: None };
-        let http = reqwest::Client::builder().timeout(Duration::from_secs(20)).build()?;
+        let seat =
+            |i: usize| Replica { id: i + 1, http: ports[i], quic: ports[i + count], arguments: vec![], process: None };
+        let http = access::client::plain().timeout(Duration::from_secs(20)).build()?;
         let mut federation = Self {
             program: program.to_path_buf(),
             folder: folder.to_path_buf(),
@@ -105,6 +108,7 @@ impl Federation {
         command.args(["coordinator", "--id", &id, "--identity"]).arg(identity);
         command.arg("--data-dir").arg(self.folder.join(format!("coordinator-{id}")));
         command.args(["--listen", &self.replicas[i].quic.to_string(), "--http", &self.replicas[i].http.to_string()]);
+        command.args(&self.replicas[i].arguments);
         for peer in self.replicas.iter().filter(|peer| peer.id != i + 1) {
             command.arg("--peer").arg(format!("{}={}", peer.id, peer.quic));
         }

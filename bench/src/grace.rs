@@ -41,7 +41,7 @@ pub fn run(quick: bool) -> Result<Figures> {
     let (loops, ray) = runtime.block_on(async {
         let mut federation = Federation::start(&program, folder.path()).await?;
         federation.start_agents().await?;
-        let client = reqwest::Client::builder().no_proxy().build()?;
+        let client = access::client::plain().build()?;
         let run = Run { federation: &federation, client, folder: folder.path(), save_s };
         // Each round is preempted once the one before has saved.
         let rounds = (0..rounds).map(async |number| {

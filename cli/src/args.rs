@@ -28,6 +28,13 @@ pub struct Global {
     /// that TIDEWATER_KUBECONFIG names, or in the one of `tidewater dev`]
     #[arg(long, global = true, env = "TIDEWATER_SERVER", hide_env_values = true, value_name = "URL")]
     pub server: Option<String>,
+    /// A file with your token; TIDEWATER_TOKEN has the token itself [default: that of `tidewater
+    /// login`, or the kubeconfig's credentials]
+    #[arg(long, global = true, env = "TIDEWATER_API_TOKEN_FILE", hide_env_values = true, value_name = "FILE")]
+    pub token_file: Option<std::path::PathBuf>,
+    /// The CA of the coordinator's certificate [default: the kubeconfig's, or this machine's]
+    #[arg(long, global = true, env = "TIDEWATER_CA_FILE", hide_env_values = true, value_name = "FILE")]
+    pub ca_file: Option<std::path::PathBuf>,
     /// The namespace [default: the manifest's, or else `default`]
     #[arg(long, short, global = true, value_name = "NAME")]
     pub namespace: Option<Namespace>,
@@ -107,6 +114,22 @@ pub enum Command {
     Upgrade(commands::upgrade::Args),
     /// Make the certificates of a stolen key useless
     Revoke(commands::revoke::Args),
+    /// Sign in with a browser or a device code
+    Login(commands::login::Args),
+    /// Sign out
+    Logout,
+    /// Show your user, groups and bindings
+    Whoami,
+    /// Ask whether you may do something
+    Auth(commands::auth::Args),
+    /// Create, list or revoke tokens for automation
+    Token(commands::token::Args),
+    /// List, create, update or delete access bindings, and set up sign-in
+    Access(commands::access::Args),
+    /// Search the audit log
+    Audit(commands::audit::Args),
+    /// Print your token, as the exec plugin of a kubeconfig
+    Credential,
     /// Save all data of the coordinators to a file
     Backup(commands::backup::Args),
     /// Create the data directory of a new coordinator from a backup
@@ -138,6 +161,7 @@ pub enum Command {
 const GROUPS: &[(&str, &[&str])] = &[
     ("Workloads", &["submit", "get", "describe", "why", "forecast", "logs", "dashboard", "cancel", "delete", "forget"]),
     ("The fleet", &["capacity", "whatif", "clusters", "cluster", "pools", "pool", "data", "upgrade", "revoke"]),
+    ("Access", &["login", "logout", "whoami", "auth", "token", "access", "audit", "credential"]),
     ("Backups", &["backup", "restore", "resume"]),
     ("Try it", &["demo", "dev", "replay"]),
     ("Roles", &["coordinator", "agent", "node", "identity"]),

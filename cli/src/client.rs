@@ -9,11 +9,13 @@ mod error;
 mod list;
 mod page;
 mod retry;
+mod sign_in;
 mod stream;
 mod visible;
 
 use std::time::Duration;
 
+use access::client::ClientTls;
 use engine::ahead::{Edit, Forecast};
 use manifest::Entry;
 use protocol::api::{
@@ -33,6 +35,8 @@ pub use stream::{ByteStream, Watch, WorkloadWatchEvent};
 
 use retry::Servers;
 
+use crate::credentials::Bearer;
+
 /// The path below which the resources of Tidewater are.
 const ROOT: &[&str] = &["apis", "tidewater.dev", "v1"];
 
@@ -41,6 +45,7 @@ const ROOT: &[&str] = &["apis", "tidewater.dev", "v1"];
 pub struct Client {
     http: reqwest::Client,
     servers: Servers,
+    bearer: Bearer,
     patience: Duration,
     /// The number of items on a page of a list; 0 requests the whole list at once.
     chunk: u64,
@@ -101,7 +106,12 @@ pub struct ListOptions {
 impl Client {
     /// Creates a client for a URL, or for several that are separated by commas and tried in turn.
     pub fn new(urls: &str) -> Result<Self, ClientError> {
-        let http = reqwest::Client::builder()
+        Self::with_credentials(urls, &ClientTls::default(), Bearer::None)
+    }
+
+    /// Creates a client with certificates and a source of tokens.
+    pub fn with_credentials(urls: &str, tls: &ClientTls, bearer: Bearer) -> Result<Self, ClientError> {
+        let http = access::client::with_tls(tls)?
             .user_agent(concat!("tidewater/", env!("CARGO_PKG_VERSION")))
             .connect_timeout(Duration::from_secs(3))
             .tcp_keepalive(Duration::from_secs(15))
@@ -113,6 +123,7 @@ impl Client {
         Ok(Self {
             http,
             servers: Servers::parse(urls)?,
+            bearer,
             patience: Duration::from_secs(20),
             chunk: CHUNK,
             for_people: false,

@@ -2,6 +2,9 @@
 //! the server and prints the result. This file starts the async runtime, applies `--timeout` and
 //! calls `run`.
 
+pub mod access;
+pub mod audit;
+pub mod auth;
 pub mod backup;
 pub mod cancel;
 pub mod capacity;
@@ -18,6 +21,7 @@ pub mod forecast;
 pub mod forget;
 pub mod get;
 pub mod inline;
+pub mod login;
 pub mod logs;
 pub mod pool;
 pub mod pools;
@@ -26,6 +30,7 @@ pub mod restore;
 pub mod resume;
 pub mod revoke;
 pub mod submit;
+pub mod token;
 pub mod upgrade;
 pub mod wait;
 pub mod whatif;
@@ -88,6 +93,14 @@ async fn dispatch(command: Command, global: Global, out: Out) -> anyhow::Result<
         Command::Clusters(args) => clusters::run(args, &global, &out).await,
         Command::Upgrade(args) => upgrade::run(args, &global, &out).await,
         Command::Revoke(args) => revoke::run(args, &global, &out).await,
+        Command::Login(args) => login::login(args, &global, &out).await,
+        Command::Logout => login::logout(&global, &out).await,
+        Command::Credential => login::credential(&global, &out).await,
+        Command::Whoami => auth::whoami(&global, &out).await,
+        Command::Auth(args) => auth::run(args, &global, &out).await,
+        Command::Token(args) => token::run(args, &global, &out).await,
+        Command::Access(args) => access::run(args, &global, &out).await,
+        Command::Audit(args) => audit::run(args, &global, &out).await,
         Command::Backup(args) => backup::run(args, &global, &out).await,
         Command::Restore(args) => restore::run(args, &out),
         Command::Resume(args) => resume::run(args, &global, &out).await,

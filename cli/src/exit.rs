@@ -61,14 +61,14 @@ fn code(error: &anyhow::Error) -> u8 {
     }
     match error.downcast_ref::<ClientError>() {
         Some(ClientError::BadServer { .. }) => 2,
-        Some(ClientError::Unreachable { .. }) => 4,
+        Some(ClientError::Unreachable { .. } | ClientError::Untrusted { .. }) => 4,
         Some(ClientError::Refused { status, .. }) => match (status.code, status.reason.as_str()) {
             (404, _) => 3,
             (400 | 422, _) => 2,
             (503, _) => 4,
             _ => 1,
         },
-        Some(ClientError::InvalidResponse { .. }) | None => 1,
+        Some(ClientError::InvalidResponse { .. } | ClientError::Credentials(_)) | None => 1,
     }
 }
 

@@ -21,10 +21,12 @@ macro_rules! print_error_line {
 mod args;
 mod client;
 mod commands;
+mod credentials;
 mod demo;
 mod dev;
 mod exit;
 mod guard;
+mod kubeconfig;
 mod manifest;
 mod models;
 mod render;
@@ -53,9 +55,10 @@ fn main() -> ExitCode {
     exit::report(ended, &out)
 }
 
-/// The log filter if RUST_LOG is not set: errors, leader elections, and which workload tokens are
+/// The log filter if RUST_LOG is not set: errors, problems of sign-in, leader elections, and which workload tokens are
 /// issued.
-const DEFAULT_LOG_FILTER: &str = "error,agent::kube::leadership=info,coordinator::identity::workload_tokens=info";
+const DEFAULT_LOG_FILTER: &str =
+    "error,access=warn,api::sign_in=warn,agent::kube::leadership=info,coordinator::identity::workload_tokens=info";
 
 /// The events of the federation (docs/failures.md), which a coordinator logs as well.
 const EVENTS: &str = "coordinator::run::event_log=info";

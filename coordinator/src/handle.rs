@@ -148,6 +148,8 @@ pub struct DeletedWorkload {
     pub uid: Uid,
     /// Its specification. Empty if it is no longer known.
     pub spec: Arc<WorkloadSpec>,
+    /// Its pool, if that is still known.
+    pub pool: Option<protocol::ids::PoolName>,
 }
 
 impl Change {

@@ -18,6 +18,7 @@
 //! | 3 | 0.2.0 | manifests that autoscale, tolerate taints or come with other objects; `placement.clusters` |
 //! | | | other clusters are tried for missing objects; a limit on all free retries |
 //! | 4 | 0.2.0 | grace periods of workloads and pools; records of stops; `cancel --now` |
+//! | | | access bindings, tokens, and the users of commands and workloads |
 
 use std::fmt;
 

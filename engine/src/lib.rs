@@ -8,6 +8,7 @@
 //! Only the leader calls [`plan::plan`], which reads the state and the capacity, and proposes
 //! commands. `apply` checks these again.
 
+pub mod access;
 pub mod ahead;
 pub mod capacity;
 pub mod commands;

@@ -8,7 +8,7 @@ mod archive;
 pub(crate) mod attained_service;
 mod attempt;
 mod avoided;
-mod codec;
+pub(crate) mod codec;
 mod contents;
 mod cordon;
 pub(crate) mod credit;
@@ -127,6 +127,9 @@ pub struct State {
     /// The contents of the objects that come with workloads.
     #[n(23, default, level = 3)]
     pub contents: Contents,
+    /// Access bindings and tokens.
+    #[n(24, default, level = 4)]
+    pub access: crate::access::Access,
     /// Indices of `workloads`, derived from it.
     #[n(skip)]
     pub(crate) indices: Indices,

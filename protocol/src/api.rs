@@ -93,6 +93,9 @@ pub struct WorkloadStatus {
     pub attempts: Vec<AttemptStatus>,
     /// The history of its phases, oldest first.
     pub timeline: Vec<MomentStatus>,
+    /// The user who submitted it, if sign-in was enabled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub submitted_by: Option<String>,
 }
 
 /// The size of an elastic workload.

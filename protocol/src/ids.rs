@@ -141,6 +141,9 @@ name!(
 name!(
     /// A data location: data that workloads read.
     DataName, "data location", dots: true);
+name!(
+    /// An access binding.
+    BindingName, "access binding", dots: true);
 
 macro_rules! number {
     ($(#[$doc:meta])* $name:ident($int:ty)) => {

@@ -6,6 +6,7 @@
 //! links share. JSON and YAML (serde) are for people and the HTTP API, `record` is for the wire and
 //! for stored data.
 
+pub mod access;
 pub mod api;
 pub mod capacity;
 pub mod codec;
@@ -19,6 +20,7 @@ pub mod node;
 pub mod placement;
 pub mod planted;
 pub mod pool;
+pub mod private_file;
 #[cfg(feature = "quic")]
 pub mod quic;
 pub mod resources;

@@ -409,8 +409,7 @@ pub struct Access {
     /// parent, all are accepted.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub submit: BTreeSet<String>,
-    /// Users who may change the pool. Stored and shown, but not enforced until users have
-    /// identities.
+    /// Users, and groups as `group:NAME`, who may change the pool and those below it.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub admin: BTreeSet<String>,
 }
@@ -484,7 +483,7 @@ impl PoolSpec {
 }
 
 /// An ownership rule: the pool for workloads of an owner that don't name one. An owner is a
-/// namespace, until users have identities.
+/// namespace.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, Record)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct OwnershipSpec {

@@ -30,6 +30,7 @@ mod processes {
     pub mod grace;
     pub mod histories;
     pub mod install;
+    pub mod issuers;
     pub mod kubernetes;
     pub mod large;
     pub mod leadership;
@@ -49,6 +50,7 @@ mod processes {
     pub mod relay;
     pub mod rights;
     pub mod shares;
+    pub mod sign_in;
     pub mod tokens;
     pub mod upgrades;
     pub mod users;
@@ -60,8 +62,8 @@ use libtest_mimic::{Arguments, Completion, Failed, Trial};
 use processes::environment::TestEnvironment;
 use processes::{
     attempts, backup, bad_starts, certificates, commands, cordons, crashes, cut, damage, dashboard, demo, dev,
-    exhausted, failover, grace, histories, install, kubernetes, large, leadership, ledger, manifests, nodes, operators,
-    paths, pauses, program, readme, real_node, rights, shares, tokens, upgrades, users,
+    exhausted, failover, grace, histories, install, issuers, kubernetes, large, leadership, ledger, manifests, nodes,
+    operators, paths, pauses, program, readme, real_node, rights, shares, sign_in, tokens, upgrades, users,
 };
 use testbed::images::program::PackError;
 use testbed::{BuildError, ImageError, MissingPrerequisite};
@@ -96,6 +98,9 @@ const TESTS: &[(&str, Test)] = &[
     ("rights::the_agent_needs_all_that_it_is_granted_and_no_more", rights::all_and_no_more),
     ("install::the_manifests_make_a_federation_that_runs_jobs_though_a_replica_moves", install::as_it_is),
     ("dev::runs_workloads_and_answers_every_command", dev::answers),
+    ("sign_in::two_teams_can_neither_change_nor_read_each_others_work", sign_in::two_teams),
+    ("sign_in::of_a_coordinator_follows_its_files_and_never_falls_back_to_open", sign_in::of_a_coordinator),
+    ("sign_in::works_in_a_browser", sign_in::in_a_browser),
     ("dev::ends_on_sigterm_with_stubborn_workloads_and_takes_up_its_records_again", dev::ends_and_comes_back),
     ("dev::ends_on_a_signal_while_it_starts", dev::ends_while_starting),
     ("dev::killed_finds_what_runs_when_it_is_started_again", dev::killed_and_comes_back),
@@ -152,6 +157,7 @@ const TESTS: &[(&str, Test)] = &[
 const BEFORE_RELEASE: &[(&str, Test)] = &[
     ("operators::decide_how_jobs_end", operators::decide_ends),
     ("manifests::with_missing_objects_try_the_next_cluster", manifests::missing_objects),
+    ("issuers::of_others_sign_in_people_and_service_accounts", issuers::of_others),
     ("grace::ray_and_spark_save_as_processes", grace::of_frameworks),
     ("grace::jobs_save_in_pods", grace::in_pods),
 ];

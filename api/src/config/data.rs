@@ -3,16 +3,19 @@
 use engine::State;
 use engine::commands::{Command, DeletionTarget, Expect, Refusal};
 use engine::data::{DataFault, DataLocation};
+use protocol::access::Role;
 use protocol::api::Metadata;
 use protocol::data::{DATA_KIND, DataObject, DataSpec, DataStatus, NAMED_USERS};
-use protocol::ids::DataName;
+use protocol::ids::{DataName, WorkloadKey};
 use protocol::workload::SpecError;
 
 use super::{ConfigObject, ConfigView, Stored, object_fields};
+use crate::routes::Needs;
 
 impl ConfigObject for DataObject {
     const KIND: &'static str = DATA_KIND;
     const PATH: &'static str = "datalocations";
+    const WRITERS: Needs = Needs::Everywhere(Role::Operator);
     type Name = DataName;
     object_fields!(DataSpec, DataStatus);
 
@@ -31,9 +34,10 @@ impl ConfigObject for DataObject {
 
     fn status(view: &ConfigView<'_>, stored: &Stored<'_, Self>) -> Option<DataStatus> {
         let users = view.state().readers(stored.name);
+        let is_visible = |key: &&WorkloadKey| crate::archive::find(view.state(), key, view.session).is_some();
         Some(DataStatus {
             used_by: users.len() as u64,
-            users: users.into_iter().take(NAMED_USERS).map(ToString::to_string).collect(),
+            users: users.into_iter().filter(is_visible).take(NAMED_USERS).map(ToString::to_string).collect(),
         })
     }
 

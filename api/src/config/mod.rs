@@ -1,9 +1,10 @@
-//! Configuration objects: resource pools, ownership rules and data locations.
+//! Configuration objects: resource pools, ownership rules, data locations and access bindings.
 //!
 //! They have no namespace, and clients write them as a whole. The requests that they support are
 //! the same for every kind and are handled here; each kind's file says how its objects are stored
 //! and what their status is.
 
+mod bindings;
 mod data;
 mod object;
 mod ownership;
@@ -11,52 +12,58 @@ mod pool_summaries;
 mod pools;
 mod watch;
 
-use axum::extract::{Path, Query, State};
+use axum::Json;
+use axum::extract::{Path, Query};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use axum::{Json, Router, routing};
-use engine::commands::{Expect, Outcome};
+use engine::commands::{Expect, Outcome, Refusal};
+use protocol::access::BindingObject;
 use protocol::api::{API_VERSION, Metadata, Status};
 use protocol::data::DataObject;
 use protocol::ids::LogIndex;
 use protocol::pool::objects::{OwnershipObject, PoolObject};
 
+use super::Api;
 use super::body::RequestBody;
 use super::dry_run::{Deletion, DryRun};
 use super::errors::ApiError;
 use super::paging::Page;
 use super::params::Params;
+use super::routes::Routes;
 use super::workloads::{ignore_state, submit};
-use super::{Api, ROOT};
 use coordinator::handle::View;
 use object::object_fields;
 pub use object::{ConfigName, ConfigObject, ConfigView, Stored};
 pub use pool_summaries::PoolSummaries;
 
 /// Returns the routes of all kinds.
-pub(super) fn routes() -> Router<Api> {
-    routes_of::<PoolObject>().merge(routes_of::<OwnershipObject>()).merge(routes_of::<DataObject>())
+pub(super) fn routes(routes: Routes) -> Routes {
+    let kinds =
+        [routes_of::<PoolObject>, routes_of::<OwnershipObject>, routes_of::<DataObject>, routes_of::<BindingObject>];
+    kinds.into_iter().fold(routes, |routes, add| add(routes))
 }
 
-fn routes_of<T: ConfigObject>() -> Router<Api> {
-    let all = format!("{ROOT}/{}", T::PATH);
-    let one = format!("{all}/{{name}}");
-    Router::new()
-        .route(&all, routing::get(list::<T>).post(create::<T>))
-        .route(&one, routing::get(get::<T>).put(replace::<T>).delete(delete::<T>))
+fn routes_of<T: ConfigObject>(routes: Routes) -> Routes {
+    let kind = T::PATH;
+    routes
+        .on(&format!("GET …/{kind}"), ("list", kind), T::READERS, list::<T>)
+        .on(&format!("POST …/{kind}"), ("create", kind), T::WRITERS, create::<T>)
+        .on(&format!("GET …/{kind}/{{name}}"), ("get", kind), T::READERS, get::<T>)
+        .on(&format!("PUT …/{kind}/{{name}}"), ("update", kind), T::WRITERS, replace::<T>)
+        .on(&format!("DELETE …/{kind}/{{name}}"), ("delete", kind), T::WRITERS, delete::<T>)
 }
 
 /// `GET …/{kind}`: a page of the objects, or with `watch=true` all of them and their changes.
-async fn list<T: ConfigObject>(State(api): State<Api>, Query(params): Query<Params>) -> Result<Response, ApiError> {
+async fn list<T: ConfigObject>(api: Api, Query(params): Query<Params>) -> Result<Response, ApiError> {
     let selected = params.selected_name()?.map(str::to_owned);
     let list_name = match &selected {
         Some(name) => format!("{}s named {name:?}", T::KIND),
         None => format!("{}s", T::KIND),
     };
-    let cache = api.pool_summaries().clone();
+    let (cache, session) = (api.pool_summaries().clone(), api.session().cloned());
     let read = move |view: &View<'_>, page: &Page| {
-        let view = ConfigView::new(view, &cache);
-        let all = T::all(view.state());
+        let view = ConfigView::new(view, &cache, session.as_deref());
+        let all = T::all(view.state()).filter(|stored| T::is_visible(&view, stored));
         let selected = all.filter(|stored| selected.as_ref().is_none_or(|name| name == stored.name.text()));
         let (stored, rest) = page.select(selected, |stored| stored.name.text());
         (stored.iter().map(|stored| view.object(stored)).collect::<Vec<T>>(), rest)
@@ -75,25 +82,23 @@ async fn list<T: ConfigObject>(State(api): State<Api>, Query(params): Query<Para
 
 /// `GET …/{kind}/{name}`
 async fn get<T: ConfigObject>(
-    State(api): State<Api>,
+    api: Api,
     Path(name): Path<String>,
     Query(params): Query<Params>,
 ) -> Result<Json<T>, ApiError> {
     let name: T::Name = name.parse()?;
-    let cache = api.pool_summaries().clone();
+    let (cache, session) = (api.pool_summaries().clone(), api.session().cloned());
     let found = api.read_aside(params.consistency()?, move |view| {
-        let view = ConfigView::new(view, &cache);
-        T::find(view.state(), &name).map(|stored| view.object(&stored))
+        let view = ConfigView::new(view, &cache, session.as_deref());
+        let stored = T::find(view.state(), &name)?;
+        let missing = || Refusal::Missing { what: T::describe(&name) };
+        T::is_visible(&view, &stored).then(|| view.object(&stored)).ok_or_else(missing)
     });
     Ok(Json(found.await??))
 }
 
 /// `POST …/{kind}`
-async fn create<T: ConfigObject>(
-    State(api): State<Api>,
-    dry_run: DryRun,
-    body: RequestBody,
-) -> Result<Response, ApiError> {
+async fn create<T: ConfigObject>(api: Api, dry_run: DryRun, body: RequestBody) -> Result<Response, ApiError> {
     let object: T = body.parse()?;
     let name = checked_name(&object, None)?;
     set(api, dry_run, name, object, Expect::Absent, StatusCode::CREATED).await
@@ -102,7 +107,7 @@ async fn create<T: ConfigObject>(
 /// `PUT …/{kind}/{name}`: creates or replaces an object. If the request has a resourceVersion, only
 /// that version is replaced.
 async fn replace<T: ConfigObject>(
-    State(api): State<Api>,
+    api: Api,
     Path(name): Path<String>,
     dry_run: DryRun,
     body: RequestBody,
@@ -121,18 +126,19 @@ async fn set<T: ConfigObject>(
     expect: Expect,
     code: StatusCode,
 ) -> Result<Response, ApiError> {
+    api.note_objects([(&name, None)]);
     let spec = object.spec().clone();
     let faults = T::problems(&spec);
     if !faults.is_empty() {
         return Err(ApiError::Invalid { kind: T::KIND, name: name.to_string(), faults });
     }
     let command = T::set(name.clone(), spec.clone(), expect);
-    let cache = dry_run.cache(api.pool_summaries());
+    let (cache, session) = (dry_run.cache(api.pool_summaries()), api.session().cloned());
     let look = |outcome: &Outcome, view: &View<'_>| (outcome.clone(), view.copy());
     let (outcome, copy) = submit(&api, dry_run, &command, look).await?;
     let object = move || {
         let view = copy.view();
-        let view = ConfigView::new(&view, &cache);
+        let view = ConfigView::new(&view, &cache, session.as_deref());
         let version = match outcome {
             Outcome::Set { version } => version,
             _ => view.state().applied,
@@ -148,7 +154,7 @@ async fn set<T: ConfigObject>(
 
 /// `DELETE …/{kind}/{name}`
 async fn delete<T: ConfigObject>(
-    State(api): State<Api>,
+    api: Api,
     Path(name): Path<String>,
     deletion: Deletion,
 ) -> Result<Json<Status>, ApiError> {

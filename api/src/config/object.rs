@@ -8,13 +8,16 @@ use std::sync::Arc;
 
 use engine::commands::{Command, DeletionTarget, Expect, Refusal};
 use engine::plan::PoolSummary;
+use protocol::access::Role;
 use protocol::api::Metadata;
-use protocol::ids::{BadName, DataName, LogIndex, Namespace, PoolName, UnixMs, WorkloadName};
+use protocol::ids::{BadName, BindingName, DataName, LogIndex, Namespace, PoolName, UnixMs, WorkloadName};
 use protocol::workload::SpecError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::PoolSummaries;
+use crate::routes::Needs;
+use crate::sign_in::Session;
 use crate::words;
 use coordinator::handle::View;
 
@@ -24,6 +27,10 @@ pub trait ConfigObject: Serialize + DeserializeOwned + Send + Sync + 'static {
     const KIND: &'static str;
     /// The last part of the path of all objects of this kind, such as `resourcepools`.
     const PATH: &'static str;
+    /// What those need who read them.
+    const READERS: Needs = Needs::Somewhere(Role::Viewer);
+    /// What those need who change them, before the engine checks the object.
+    const WRITERS: Needs;
     /// The type of the objects' names.
     type Name: ConfigName;
     /// The part that clients specify.
@@ -58,6 +65,11 @@ pub trait ConfigObject: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// There is no such object.
     fn find<'a>(state: &'a engine::State, name: &'a Self::Name) -> Result<Stored<'a, Self>, Refusal>;
 
+    /// Returns true if the request's user may see an object.
+    fn is_visible(_: &ConfigView<'_>, _: &Stored<'_, Self>) -> bool {
+        true
+    }
+
     /// Returns what the server adds to an object.
     fn status(view: &ConfigView<'_>, stored: &Stored<'_, Self>) -> Option<Self::Status>;
 
@@ -87,7 +99,7 @@ macro_rules! config_names {
         }
     )*};
 }
-config_names!(DataName, Namespace, PoolName);
+config_names!(BindingName, DataName, Namespace, PoolName);
 
 /// Implements the parts of [`ConfigObject`] that only access fields.
 macro_rules! object_fields {
@@ -130,13 +142,14 @@ pub struct Stored<'a, T: ConfigObject> {
 /// A view of the state, and what is computed from it once for all objects of a response.
 pub struct ConfigView<'a> {
     view: &'a View<'a>,
+    pub(super) session: Option<&'a Session>,
     cache: &'a PoolSummaries,
     pool_summaries: OnceCell<Arc<BTreeMap<PoolName, PoolSummary>>>,
 }
 
 impl<'a> ConfigView<'a> {
-    pub(super) fn new(view: &'a View<'a>, cache: &'a PoolSummaries) -> Self {
-        Self { view, cache, pool_summaries: OnceCell::new() }
+    pub(super) fn new(view: &'a View<'a>, cache: &'a PoolSummaries, session: Option<&'a Session>) -> Self {
+        Self { view, session, cache, pool_summaries: OnceCell::new() }
     }
 
     pub(super) fn state(&self) -> &'a engine::State {

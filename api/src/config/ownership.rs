@@ -3,6 +3,7 @@
 use engine::State;
 use engine::commands::{Command, DeletionTarget, Expect, Refusal};
 use engine::state::pools::{OwnershipRule, PoolError};
+use protocol::access::Role;
 use protocol::api::Metadata;
 use protocol::ids::Namespace;
 use protocol::pool::OwnershipSpec;
@@ -10,10 +11,12 @@ use protocol::pool::objects::{OWNERSHIP_KIND, OwnershipObject, OwnershipStatus};
 use protocol::workload::SpecError;
 
 use super::{ConfigObject, ConfigView, Stored, object_fields};
+use crate::routes::Needs;
 
 impl ConfigObject for OwnershipObject {
     const KIND: &'static str = OWNERSHIP_KIND;
     const PATH: &'static str = "ownershiprules";
+    const WRITERS: Needs = Needs::Somewhere(Role::Admin);
     type Name = Namespace;
     object_fields!(OwnershipSpec, OwnershipStatus);
 

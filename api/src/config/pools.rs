@@ -13,11 +13,14 @@ use protocol::pool::{PoolSpec, Resource};
 use protocol::workload::SpecError;
 
 use super::{ConfigObject, ConfigView, Stored, object_fields};
+use crate::routes::Needs;
 use crate::words;
 
 impl ConfigObject for PoolObject {
     const KIND: &'static str = POOL_KIND;
     const PATH: &'static str = "resourcepools";
+    // The `access.admin` of a pool needs no binding.
+    const WRITERS: Needs = Needs::SignIn;
     type Name = PoolName;
     object_fields!(PoolSpec, PoolStatus);
 

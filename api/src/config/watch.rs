@@ -65,7 +65,7 @@ pub(super) async fn respond(
     let pending = match params.parsed::<u64>("resourceVersion")?.filter(|v| *v > 0) {
         Some(since) if since < changed.0 => {
             return Err(ApiError::Expired(format!(
-                "pools, ownership rules or data locations changed at version {changed}, after version {since}: list again and watch from the \
+                "pools, ownership rules, data locations or bindings changed at version {changed}, after version {since}: list again and watch from the \
                  list's version"
             )));
         }
@@ -101,7 +101,7 @@ pub(super) async fn respond(
 
 /// Returns the version of the last change of any configuration object.
 fn last_change(view: &View<'_>) -> LogIndex {
-    view.state.pools.version.max(view.state.data.version)
+    view.state.pools.version.max(view.state.data.version).max(view.state.access.version)
 }
 
 fn bookmark(kind: &str, version: LogIndex) -> Arc<str> {

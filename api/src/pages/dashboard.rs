@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use axum::response::Response;
 use maud::{Markup, PreEscaped, html};
 use protocol::capacity::Source;
@@ -20,7 +20,7 @@ use crate::words::span;
 use coordinator::handle::Consistency;
 
 /// `GET /`, or `GET /?queue=TOKEN` for another page of the queue.
-pub async fn get(State(api): State<Api>, Query(params): Query<Params>) -> Result<Response, ApiError> {
+pub async fn get(api: Api, Query(params): Query<Params>) -> Result<Response, ApiError> {
     let start = queue::requested_start(&params)?;
     let mut parts = parts(&api).await?;
     if start.is_some() {
@@ -37,16 +37,14 @@ pub async fn get(State(api): State<Api>, Query(params): Query<Params>) -> Result
         section #queue aria-label="Queue" { (part("queue")) }
         section #recent aria-label="Running and recent" { (part("recent")) }
     };
-    Ok(frame::respond(frame::page("Tidewater", &queue::address("/events", start), &body)))
+    Ok(frame::respond(frame::page(&api, "Tidewater", &queue::address("/events", start), &body)))
 }
 
 /// Renders the parts that change, by the id of their element. The queue shows its first page.
 pub async fn parts(api: &Api) -> Result<BTreeMap<&'static str, String>, ApiError> {
-    let read = api.read_with_reasons(Consistency::Stale, |view, waiting| {
-        (view.copy(), first_nodes(view), QueuePage::read(view, waiting, None))
-    });
-    let (copy, nodes, queue) = read.await?;
-    let model = api.compute(move || Model::read(&copy.view(), nodes, queue)).await?;
+    let (queue, tenant) = (QueuePage::read(api, None).await?, api.tenant());
+    let (copy, nodes) = api.read(Consistency::Stale, |view| (view.copy(), first_nodes(view))).await?;
+    let model = api.compute(move || Model::read(&copy.view(), nodes, queue, tenant.as_deref())).await?;
     Ok([
         ("totals", totals(&model)),
         ("clusters", clusters(&model)),

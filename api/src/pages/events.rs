@@ -1,15 +1,17 @@
 //! `/events`: sends the parts of a page as server-sent events when they change, at most once a
-//! second. All viewers of a page share one rendering.
+//! second. All viewers of a page share one rendering, except for tenants, who each see another page.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
+use engine::access::Target;
 use futures_util::stream;
+use protocol::access::Role;
 use protocol::ids::WorkloadKey;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -55,7 +57,7 @@ impl PageCache {
     /// # Errors
     /// The state can't be read.
     async fn parts(&self, api: &Api, page: Option<&WorkloadKey>) -> Result<Parts, ApiError> {
-        let shared = self.page(page);
+        let shared = if api.tenant().is_some() { LastRendering::default() } else { self.page(page) };
         let mut last = shared.lock().await;
         if let Some((made, parts)) = last.as_ref()
             && made.elapsed() < RENDER_INTERVAL * 9 / 10
@@ -91,12 +93,18 @@ enum PageContent {
 
 /// `GET /events`: sends the parts of the dashboard, with `?queue=TOKEN` those for another page of
 /// the queue, and with `?workload=NAMESPACE/NAME` those of a workload's page.
-pub async fn get(State(api): State<Api>, Query(params): Query<Params>) -> Result<Response, ApiError> {
+pub async fn get(api: Api, Query(params): Query<Params>) -> Result<Response, ApiError> {
     let page = match params.text("workload") {
         None => PageContent::Dashboard(queue::requested_start(&params)?),
         Some(text) => {
             let (namespace, name) = text.split_once('/').unwrap_or(("default", text));
-            PageContent::Workload(key((namespace.to_owned(), name.to_owned()))?)
+            let key = key((namespace.to_owned(), name.to_owned()))?;
+            if let Some(tenant) = api.tenant() {
+                tenant.with_state(|state| {
+                    tenant.rights.check("get workloads", Role::Viewer, Target::PartOf(&key.namespace), &state.pools)
+                })?;
+            }
+            PageContent::Workload(key)
         }
     };
     let viewer = api.pages().viewers.clone().try_acquire_owned().map_err(|_| {

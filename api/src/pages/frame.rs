@@ -4,11 +4,22 @@ use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use maud::{DOCTYPE, Markup, html};
 
+use crate::Api;
+
 const STYLE: &str = include_str!("style.css");
 const SCRIPT: &str = include_str!("live.js");
 
 /// Renders a whole page. `events` is the path of its event stream.
-pub fn page(title: &str, events: &str, body: &Markup) -> Markup {
+pub fn page(api: &Api, title: &str, events: &str, body: &Markup) -> Markup {
+    framed(title, Some(events), api.session().map(|session| session.caller.user.name.as_str()), body)
+}
+
+/// Renders a page that never changes, and has no user.
+pub fn static_page(title: &str, body: &Markup) -> Markup {
+    framed(title, None, None, body)
+}
+
+fn framed(title: &str, events: Option<&str>, user: Option<&str>, body: &Markup) -> Markup {
     html! {
         (DOCTYPE)
         html lang="en" {
@@ -20,13 +31,16 @@ pub fn page(title: &str, events: &str, body: &Markup) -> Markup {
                 link rel="icon" href="data:image/svg+xml,<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 16 16'><path d='M0 9q4-5 8 0t8 0v7H0z' fill='%230e7c86'/></svg>";
                 link rel="stylesheet" href="/style.css";
             }
-            body data-events=(events) {
+            body data-events=[events] {
                 header {
                     a.brand href="/" { (wave()) "Tidewater" }
-                    span #live .live role="status" { "not live" }
+                    @if let Some(user) = user {
+                        form.user method="post" action="/auth/logout" { (user) " " button { "Sign out" } }
+                    }
+                    @if events.is_some() { span #live .live role="status" { "not live" } }
                 }
                 main { (body) }
-                script src="/live.js" {}
+                @if events.is_some() { script src="/live.js" {} }
             }
         }
     }
@@ -63,7 +77,7 @@ fn asset(kind: &'static str, text: &'static str) -> Response {
 /// Returns a page as a response that may load nothing from other sites and must not be cached.
 pub fn respond(page: Markup) -> Response {
     let policy = "default-src 'none'; style-src 'self' 'unsafe-inline'; script-src 'self'; connect-src 'self'; \
-                  img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+                  img-src data:; base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
     let headers = [
         (header::CONTENT_TYPE, "text/html; charset=utf-8"),
         (header::CONTENT_SECURITY_POLICY, policy),

@@ -4,7 +4,8 @@
   const say = (text, on) => { live.textContent = text; live.classList.toggle("on", on); };
   const source = new EventSource(document.body.dataset.events);
   source.onopen = () => say("live", true);
-  source.onerror = () => say("connection lost, reconnecting", false);
+  source.onerror = () =>
+    say(source.readyState === EventSource.CLOSED ? "not live: reload the page" : "connection lost, reconnecting", false);
   source.addEventListener("part", (event) => {
     const end = event.data.indexOf("\n");
     const part = document.getElementById(event.data.slice(0, end));

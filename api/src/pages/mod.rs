@@ -8,24 +8,24 @@
 mod cells;
 mod dashboard;
 mod events;
-mod frame;
+pub(crate) mod frame;
 mod model;
 mod queue;
 mod workload;
 
-use axum::Router;
-use axum::routing::get;
+use protocol::access::Role::Viewer;
 
-use crate::Api;
+use crate::routes::{Needs, Routes};
 
 pub use events::PageCache;
 
 /// Returns the routes of the pages.
-pub fn routes() -> Router<Api> {
-    Router::new()
-        .route("/", get(dashboard::get))
-        .route("/workloads/{namespace}/{name}", get(workload::get))
-        .route("/events", get(events::get))
-        .route("/style.css", get(frame::style))
-        .route("/live.js", get(frame::script))
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on("GET /", ("get", "pages"), Needs::Somewhere(Viewer), dashboard::get)
+        .on("GET /workloads/{namespace}/{name}", ("get", "workloads"), Needs::InNamespace(Viewer), workload::get)
+        .on("GET /events", ("watch", "pages"), Needs::Somewhere(Viewer), events::get)
+        .on("GET /live.js", ("get", "scripts"), Needs::SignIn, frame::script)
+        // The sign-in pages need it.
+        .on("GET /style.css", ("get", "styles"), Needs::Nothing, frame::style)
 }

@@ -12,6 +12,7 @@ use protocol::sku::Sku;
 
 use super::queue::QueuePage;
 use crate::objects;
+use crate::sign_in::Session;
 use crate::supply::{self, ClusterPhase, Supply};
 use crate::words;
 use coordinator::handle::View;
@@ -77,8 +78,8 @@ pub struct WorkloadRow {
 
 impl Model {
     /// Computes the data from the state, the [`first_nodes`] and the first page of the queue.
-    pub fn read(view: &View<'_>, nodes: FirstNodes, queue: QueuePage) -> Self {
-        let (running, recent) = recent(view);
+    pub fn read(view: &View<'_>, nodes: FirstNodes, queue: QueuePage, tenant: Option<&Session>) -> Self {
+        let (running, recent) = recent(view, tenant);
         Self {
             now: view.now,
             replica: view.status.id,
@@ -149,11 +150,12 @@ fn card(view: &View<'_>, cluster: &Cluster, mut nodes: Vec<NodeStatus>, devices:
 
 /// Returns the number of running workloads, and the rows of the table: running workloads first,
 /// then recently ended ones.
-fn recent(view: &View<'_>) -> (usize, Vec<WorkloadRow>) {
-    let live: Vec<&Workload> = view.state.live().collect();
+fn recent(view: &View<'_>, tenant: Option<&Session>) -> (usize, Vec<WorkloadRow>) {
+    let is_visible = |workload: &&Workload| tenant.is_none_or(|tenant| tenant.sees(view.state, workload));
+    let live: Vec<&Workload> = view.state.live().filter(is_visible).collect();
     let running = live.len();
     let live = first(live, MAX_RECENT, |w| std::cmp::Reverse(w.version));
-    let shown = live.into_iter().chain(view.state.ended()).take(MAX_RECENT);
+    let shown = live.into_iter().chain(view.state.ended().filter(is_visible)).take(MAX_RECENT);
     (running, shown.map(|w| row(w, None)).collect())
 }
 

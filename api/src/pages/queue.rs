@@ -1,12 +1,10 @@
 //! The queue on the dashboard, in pages. Each page begins after the queue position of the previous
 //! page's last workload, so that no workload is skipped or shown twice.
 
-use std::collections::BTreeMap;
-
 use engine::reasons::Waiting;
 use engine::state::{QueueKey, Workload};
 use maud::{Markup, html};
-use protocol::ids::{Uid, UnixMs};
+use protocol::ids::{Uid, UnixMs, WorkloadKey};
 
 use super::dashboard::{link, since};
 use super::model::{WorkloadRow, row};
@@ -14,6 +12,7 @@ use crate::Api;
 use crate::errors::ApiError;
 use crate::paging::Page;
 use crate::params::Params;
+use crate::sign_in::{Session, Veil};
 use coordinator::handle::{Consistency, View};
 
 /// The number of workloads on a page.
@@ -56,19 +55,41 @@ pub fn address(path: &str, start: QueueStart) -> String {
 }
 
 impl QueuePage {
-    /// Copies the data of a page.
-    pub fn read(view: &View<'_>, waiting: &BTreeMap<Uid, Waiting>, start: QueueStart) -> Self {
-        let mut line = view.state.behind(start);
+    /// Reads a page of the workloads that the request's user may see.
+    pub async fn read(api: &Api, start: QueueStart) -> Result<Self, ApiError> {
+        let tenant = api.tenant();
+        // A tenant's workloads may be anywhere in the queue, so the search is not for the core's thread.
+        let (page, keys) =
+            api.read_aside(Consistency::Stale, move |view| Self::select(view, start, tenant.as_deref())).await?;
+        let tenant = api.tenant();
+        let rows = api.read_with_reasons(Consistency::Stale, move |view, waiting| {
+            let workloads =
+                keys.iter().filter_map(|(key, uid)| view.state.workload(key).filter(|workload| workload.uid == *uid));
+            workloads
+                .map(|workload| veiled_row(view, workload, waiting.get(&workload.uid), tenant.as_deref()))
+                .collect()
+        });
+        Ok(Self { rows: rows.await?, ..page })
+    }
+
+    /// Returns a page without rows, and the workloads for them.
+    fn select(view: &View<'_>, start: QueueStart, tenant: Option<&Session>) -> (Self, Vec<(WorkloadKey, Uid)>) {
+        let state = view.state;
+        let visible = |start| {
+            state.behind(start).filter(|(_, workload)| tenant.is_none_or(|tenant| tenant.sees(state, workload)))
+        };
+        let mut line = visible(start);
         let page: Vec<(QueueKey, &Workload)> = line.by_ref().take(PAGE_SIZE).collect();
-        let last = page.last().map(|(place, _)| *place);
-        Self {
-            now: view.now,
-            rows: page.iter().map(|(_, w)| row(w, waiting.get(&w.uid))).collect(),
-            count: view.state.waiting().len(),
-            start,
-            before: start.and_then(|place| view.state.ahead(place).nth(PAGE_SIZE)),
-            next: last.filter(|_| line.next().is_some()),
-        }
+        let next = page.last().map(|(place, _)| *place).filter(|_| line.next().is_some());
+        let (count, before) = match tenant {
+            None => (state.waiting().len(), start.and_then(|place| state.ahead(place).nth(PAGE_SIZE))),
+            Some(_) => {
+                let own: Vec<QueueKey> = visible(None).map(|(place, _)| place).collect();
+                (own.len(), own.into_iter().rev().filter(|place| Some(*place) <= start).nth(PAGE_SIZE))
+            }
+        };
+        let keys = page.into_iter().map(|(_, workload)| (workload.key.clone(), workload.uid)).collect();
+        (Self { now: view.now, rows: vec![], count, start, before, next }, keys)
     }
 
     /// Renders the page.
@@ -128,7 +149,19 @@ impl QueuePage {
 /// # Errors
 /// The state can't be read.
 pub async fn part(api: &Api, start: QueueStart) -> Result<String, ApiError> {
-    let queue = api.read_with_reasons(Consistency::Stale, move |view, waiting| QueuePage::read(view, waiting, start));
-    let queue = queue.await?;
-    Ok(queue.render().into_string())
+    Ok(QueuePage::read(api, start).await?.render().into_string())
+}
+
+fn veiled_row(
+    view: &View<'_>,
+    workload: &Workload,
+    waiting: Option<&Waiting>,
+    tenant: Option<&Session>,
+) -> WorkloadRow {
+    let mut row = row(workload, waiting);
+    if let Some((tenant, waiting)) = tenant.zip(waiting) {
+        let veil = Veil::of(tenant, view.state, workload, Veil::named_by(waiting));
+        row.obstacles.0.iter_mut().chain([&mut row.message]).for_each(|text| veil.text(text));
+    }
+    row
 }

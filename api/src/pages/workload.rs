@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::response::Response;
-use engine::plan;
 use engine::reasons::{Candidate, Explanation};
 use engine::state::Workload;
 use maud::{Markup, PreEscaped, html};
@@ -15,29 +14,33 @@ use super::dashboard::phase;
 use super::frame::{self, time};
 use crate::Api;
 use crate::errors::ApiError;
+use crate::sign_in::Veil;
 use crate::words::{self, span};
 use crate::workloads::{key, no_workload};
 use coordinator::handle::Consistency;
 
 /// `GET /workloads/{namespace}/{name}`
-pub async fn get(State(api): State<Api>, Path(path): Path<(String, String)>) -> Result<Response, ApiError> {
+pub async fn get(api: Api, Path(path): Path<(String, String)>) -> Result<Response, ApiError> {
     let key = key(path)?;
     let parts = parts(&api, key.clone()).await?;
     let body = html! {
         div #workload { (PreEscaped(parts.get("workload").cloned().unwrap_or_default())) }
     };
     let events = format!("/events?workload={}/{}", key.namespace, key.name);
-    Ok(frame::respond(frame::page(&format!("{key} · Tidewater"), &events, &body)))
+    Ok(frame::respond(frame::page(&api, &format!("{key} · Tidewater"), &events, &body)))
 }
 
 /// Renders the parts that change, by the id of their element.
 pub async fn parts(api: &Api, key: WorkloadKey) -> Result<BTreeMap<&'static str, String>, ApiError> {
-    let found = api.look_aside(Consistency::Stale, key.clone(), |view, workload| {
-        let explanation = plan::explain_workload(view.state, view.capacity, view.memory, view.now, workload);
-        (workload.clone(), explanation, view.now)
+    let tenant = api.tenant();
+    let found = api.look_aside(Consistency::Stale, key.clone(), move |view, workload| {
+        let mut page = whole(workload, &crate::explain::of(view, workload, tenant.as_deref()), view.now).into_string();
+        if let Some(tenant) = &tenant {
+            Veil::of(tenant, view.state, workload, []).text(&mut page);
+        }
+        page
     });
-    let (workload, explanation, now) = found.await?.ok_or_else(|| no_workload(&key))?;
-    Ok(BTreeMap::from([("workload", whole(&workload, &explanation, now).into_string())]))
+    Ok(BTreeMap::from([("workload", found.await?.ok_or_else(|| no_workload(&key))?)]))
 }
 
 fn whole(workload: &Workload, explanation: &Explanation, now: UnixMs) -> Markup {

@@ -58,7 +58,7 @@ pub async fn serve_through(core: &Core, mut settings: Settings, wrap: impl FnOnc
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let router = wrap(api::router(core.handle.clone(), settings));
-    let task = tokio::spawn(api::server::serve(listener, router, Default::default(), stop.clone()));
+    let task = tokio::spawn(api::server::serve(listener, None, router, Default::default(), stop.clone()));
     Served { address, stop, task }
 }
 
@@ -114,7 +114,11 @@ impl Served {
     }
 
     pub async fn stream(&self, path: &str) -> Streamed {
-        let mut reader = self.send("GET", path, &[], b"").await;
+        self.stream_with("GET", path, &[]).await
+    }
+
+    pub async fn stream_with(&self, method: &str, path: &str, headers: &[(&str, &str)]) -> Streamed {
+        let mut reader = self.send(method, path, headers, b"").await;
         let (code, _) = head(&mut reader).await;
         Streamed { code, reader, text: String::new() }
     }
@@ -149,6 +153,13 @@ impl Streamed {
         }
         self.text += std::str::from_utf8(&bytes[..size]).unwrap();
         true
+    }
+
+    /// Reads until the server closes the connection. Panics after 5 s.
+    pub async fn closed(&mut self) {
+        let mut rest = vec![];
+        let end = tokio::time::timeout(std::time::Duration::from_secs(5), self.reader.read_to_end(&mut rest));
+        drop(end.await.expect("the connection ends within 5 s"));
     }
 
     /// Returns the next line as JSON, or `None` at the end.

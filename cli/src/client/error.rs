@@ -23,6 +23,17 @@ pub enum ClientError {
         /// The last error.
         cause: String,
     },
+    /// The user's credentials can't be used.
+    #[error(transparent)]
+    Credentials(#[from] access::AccessError),
+    /// The server's certificate is not trusted, or it refused the client's.
+    #[error("HTTPS with {server} failed: {cause} (check the kubeconfig's certificates, or --ca-file)")]
+    Untrusted {
+        /// The address.
+        server: String,
+        /// The error of TLS.
+        cause: String,
+    },
     /// The server rejected the request.
     #[error("{}", .status.message)]
     Refused {
@@ -42,15 +53,6 @@ pub enum ClientError {
 }
 
 impl ClientError {
-    /// Returns the innermost cause of an error. The outer ones are only layers of reqwest.
-    pub(super) fn root(error: &dyn std::error::Error) -> String {
-        let mut deepest = error;
-        while let Some(source) = deepest.source() {
-            deepest = source;
-        }
-        deepest.to_string()
-    }
-
     /// Returns the error for a rejected request. If the response has no `Status`, one is created
     /// from the HTTP status.
     pub(super) fn refused(server: &str, code: u16, body: &[u8], retried: bool) -> Self {

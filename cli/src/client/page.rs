@@ -28,7 +28,7 @@ impl Client {
         let attempt = header(&response, ATTEMPT).and_then(|number| number.parse().ok());
         let attempt = attempt.ok_or_else(|| invalid(format!("the header {ATTEMPT} is missing")))?;
         let (framework, token) = (header(&response, FRAMEWORK).unwrap_or_default(), header(&response, TOKEN));
-        let bytes = response.upgrade().await.map_err(|e| invalid(ClientError::root(&e)))?;
+        let bytes = response.upgrade().await.map_err(|e| invalid(access::client::root_cause(&e)))?;
         Ok(PageConnection { attempt, framework, token, bytes })
     }
 }

@@ -38,6 +38,11 @@ impl Servers {
         &self.urls[self.current.load(Ordering::Relaxed) % self.urls.len()]
     }
 
+    /// Returns each address alone.
+    pub(super) fn each(&self) -> impl Iterator<Item = Self> {
+        self.urls.iter().map(|url| Self { urls: [url.clone()].into(), current: Arc::default() })
+    }
+
     fn next(&self) {
         self.current.fetch_add(1, Ordering::Relaxed);
     }
@@ -47,9 +52,8 @@ fn parse(text: &str) -> Result<Url, ClientError> {
     let bad = |problem: &str| ClientError::BadServer { url: text.into(), problem: problem.into() };
     let url = Url::parse(text).map_err(|e| bad(&e.to_string()))?;
     match (url.scheme(), url.host_str()) {
-        ("http", Some(_)) => Ok(url),
-        ("https", _) => Err(bad("https is not supported in this version")),
-        _ => Err(bad("it does not begin with http://")),
+        ("http" | "https", Some(_)) => Ok(url),
+        _ => Err(bad("it does not begin with http:// or https://")),
     }
 }
 
@@ -102,7 +106,7 @@ impl Client {
         body: Option<&[u8]>,
     ) -> Result<ApiResponse, ClientError> {
         self.until_answered(async |server: &Url, retried: bool| {
-            let mut request = self.http.request(method.clone(), url(server, path)).query(query).timeout(ONE_TRY);
+            let mut request = self.begin(method.clone(), server, path).await?.query(query).timeout(ONE_TRY);
             if let Some(body) = body {
                 request = request.header("content-type", "application/json").body(body.to_vec());
             }
@@ -117,7 +121,7 @@ impl Client {
                 Err(e) => return Ok(failed_try(server, &e)),
             };
             check_status(server, code, retried, &body)?;
-            if is_transient(code) {
+            if is_transient(code, &body) {
                 let error = ClientError::refused(server.as_str(), code.as_u16(), &body, retried);
                 return Ok(TryOutcome::Failed { error, pause, arrived: true });
             }
@@ -130,8 +134,10 @@ impl Client {
     /// Opens a stream. The time limit applies to the beginning of the response, not to its body.
     pub(super) async fn open(&self, path: &[&str], query: &[(&str, String)]) -> Result<ByteStream, ClientError> {
         self.until_answered(async |server: &Url, retried: bool| {
-            let opened =
-                head(server, self.http.get(url(server, path)).query(query), retried, |code| code.is_success()).await?;
+            let opened = head(server, self.begin(Method::GET, server, path).await?.query(query), retried, |code| {
+                code.is_success()
+            })
+            .await?;
             Ok(opened.map(|response| ByteStream::new(server.to_string(), response)))
         })
         .await
@@ -141,10 +147,19 @@ impl Client {
     /// confirms it.
     pub(super) async fn upgrade(&self, path: &[&str], protocol: &str) -> Result<Response, ClientError> {
         self.until_answered(async |server: &Url, retried: bool| {
-            let request = self.http.post(url(server, path)).header("connection", "upgrade").header("upgrade", protocol);
+            let request = self
+                .begin(Method::POST, server, path)
+                .await?
+                .header("connection", "upgrade")
+                .header("upgrade", protocol);
             head(server, request, retried, |code| code == StatusCode::SWITCHING_PROTOCOLS).await
         })
         .await
+    }
+
+    async fn begin(&self, method: Method, server: &Url, path: &[&str]) -> Result<RequestBuilder, ClientError> {
+        let token = self.bearer.token().await?;
+        Ok(token.into_iter().fold(self.http.request(method, url(server, path)), RequestBuilder::bearer_auth))
     }
 
     async fn until_answered<T>(
@@ -195,20 +210,22 @@ async fn head(
     let body = tokio::time::timeout(ONE_TRY, response.bytes()).await;
     let body = body.ok().and_then(Result::ok).unwrap_or_default();
     let error = ClientError::refused(server.as_str(), code.as_u16(), &body, retried);
-    match is_transient(code) {
+    match is_transient(code, &body) {
         true => Ok(TryOutcome::Failed { error, pause, arrived: true }),
         false => Err(error),
     }
 }
 
 /// Returns true for statuses after which a retry may succeed.
-fn is_transient(code: StatusCode) -> bool {
-    matches!(code.as_u16(), 429 | 502 | 503 | 504)
+fn is_transient(code: StatusCode, body: &[u8]) -> bool {
+    // The server fetches an issuer's new key after the first token with it.
+    let has_new_key = || String::from_utf8_lossy(body).contains(access::issuer::UNKNOWN_KEY);
+    matches!(code.as_u16(), 429 | 502 | 503 | 504) || (code == StatusCode::UNAUTHORIZED && has_new_key())
 }
 
 /// Returns an error unless the status is a success or transient.
 fn check_status(server: &Url, code: StatusCode, retried: bool, body: &[u8]) -> Result<(), ClientError> {
-    if code.is_success() || is_transient(code) {
+    if code.is_success() || is_transient(code, body) {
         return Ok(());
     }
     Err(ClientError::refused(server.as_str(), code.as_u16(), body, retried))
@@ -221,9 +238,15 @@ fn unreachable(server: &Url, cause: String) -> ClientError {
 fn failed_try<T>(server: &Url, e: &reqwest::Error) -> TryOutcome<T> {
     let cause = match e.is_timeout() {
         true => "the request timed out".to_owned(),
-        false => ClientError::root(e),
+        false => access::client::root_cause(e),
     };
-    TryOutcome::Failed { error: unreachable(server, cause), pause: None, arrived: !e.is_connect() }
+    let is_of_tls = cause.contains("certificate") || cause.contains("fatal alert");
+    let error = if is_of_tls {
+        ClientError::Untrusted { server: server.to_string(), cause }
+    } else {
+        unreachable(server, cause)
+    };
+    TryOutcome::Failed { error, pause: None, arrived: !e.is_connect() }
 }
 
 /// Returns the delay that a server requests, within limits. Unless it is overloaded, one second counts as
@@ -269,11 +292,9 @@ mod tests {
     #[test]
     fn only_http_addresses_are_servers() {
         assert!(parse("http://127.0.0.1:7700").is_ok());
-        for (text, why) in [
-            ("https://a", "https is not supported in this version"),
-            ("127.0.0.1:7700", "relative URL without a base"),
-            ("ftp://a", "it does not begin with http://"),
-        ] {
+        for (text, why) in
+            [("127.0.0.1:7700", "relative URL without a base"), ("ftp://a", "it does not begin with http://")]
+        {
             let error = parse(text).unwrap_err().to_string();
             assert!(error.contains(why), "{error}");
         }

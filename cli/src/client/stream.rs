@@ -29,7 +29,7 @@ impl ByteStream {
     pub async fn next(&mut self) -> Result<Option<Vec<u8>>, ClientError> {
         self.chunks.next().await.transpose().map_err(|e| ClientError::Unreachable {
             server: self.server.clone(),
-            cause: format!("the connection was lost: {}", ClientError::root(&e)),
+            cause: format!("the connection was lost: {}", access::client::root_cause(&e)),
         })
     }
 }

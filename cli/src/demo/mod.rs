@@ -40,7 +40,13 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let mut ended = ShutdownSignal::new()?;
 
     print_line!("tidewater demo: 3 coordinators, 3 clusters in 2 regions, on this machine");
-    let settings = Settings { data_dir: dir.clone(), port: args.port, fleet: Fleet::load(None)?, nvml_lib: None };
+    let settings = Settings {
+        data_dir: dir.clone(),
+        port: args.port,
+        fleet: Fleet::load(None)?,
+        nvml_lib: None,
+        is_secure: false,
+    };
     let mut federation = tokio::select! {
         federation = Federation::start(settings) => federation?,
         () = ended.wait() => anyhow::bail!("interrupted"),

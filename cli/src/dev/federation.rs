@@ -18,6 +18,7 @@ use protocol::quic::Credentials;
 
 use super::data_dir::{Lock, write_kubeconfig};
 use super::fleet::{Cluster, Fleet};
+use super::sign_in::SignIn;
 
 /// The number of coordinator replicas.
 const REPLICAS: u64 = 3;
@@ -36,6 +37,8 @@ pub struct Settings {
     pub fleet: Fleet,
     /// The NVML library; `None` for the one of the system.
     pub nvml_lib: Option<PathBuf>,
+    /// True if the API requires sign-in.
+    pub is_secure: bool,
 }
 
 /// A coordinator replica. It keeps its addresses when it is restarted.
@@ -51,6 +54,7 @@ pub struct Federation {
     replicas: BTreeMap<ReplicaId, Replica>,
     agents: Vec<agent::run::Running>,
     ca: Ca,
+    sign_in: Option<SignIn>,
     _lock: Lock,
 }
 
@@ -74,14 +78,18 @@ impl Federation {
             replicas.insert(id, Replica { quic: quic.local_addr()?, http: http.local_addr()?, running: None });
             sockets.insert(id, (quic, http));
         }
-        let mut federation = Self { data_dir, replicas, agents: Vec::new(), ca, _lock: lock };
+        let sign_in = if settings.is_secure { Some(SignIn::start(&data_dir).await?) } else { None };
+        let mut federation = Self { data_dir, replicas, agents: Vec::new(), ca, sign_in, _lock: lock };
         let started = federation.start_all(sockets, settings.fleet, settings.nvml_lib).await;
         if let Err(error) = started {
             // Whatever has started must be stopped before the error is returned.
             let _ = federation.stop().await;
             return Err(error);
         }
-        write_kubeconfig(&federation.data_dir, &federation.url())?;
+        match &federation.sign_in {
+            Some(sign_in) => sign_in.write_kubeconfig(&federation.kubeconfig(), &federation.url())?,
+            None => drop(write_kubeconfig(&federation.data_dir, &federation.url())?),
+        }
         Ok(federation)
     }
 
@@ -132,10 +140,11 @@ impl Federation {
             workload_issuer,
             storage_limits,
         };
+        let gate = self.sign_in.as_ref().map(|sign_in| sign_in.gate(http.local_addr()?)).transpose()?;
         let running = coordinator::run::start(config).await.with_context(|| format!("coordinator {id}"))?;
         api::serve_beside(
             &running,
-            api::Listeners { http, probes: None, allowed_hosts: vec![], default_requests: Default::default() },
+            api::Listeners { http, probes: None, allowed_hosts: vec![], default_requests: Default::default(), gate },
         )
         .with_context(|| format!("coordinator {id}'s HTTP port"))?;
         if let Some(replica) = self.replicas.get_mut(&id) {
@@ -214,12 +223,16 @@ impl Federation {
 
     /// Returns the URL of the first coordinator.
     pub fn url(&self) -> String {
-        self.replicas.values().next().map(|replica| format!("http://{}", replica.http)).unwrap_or_default()
+        self.replicas.values().next().map(|replica| self.url_of(replica)).unwrap_or_default()
     }
 
     /// Returns the URLs of all coordinators, separated by commas.
     pub fn urls(&self) -> String {
-        self.replicas.values().map(|replica| format!("http://{}", replica.http)).collect::<Vec<_>>().join(",")
+        self.replicas.values().map(|replica| self.url_of(replica)).collect::<Vec<_>>().join(",")
+    }
+
+    fn url_of(&self, replica: &Replica) -> String {
+        format!("{}://{}", if self.sign_in.is_some() { "https" } else { "http" }, replica.http)
     }
 
     /// Returns the path of the kubeconfig.
@@ -240,6 +253,9 @@ impl Federation {
                 print_error_line!("{framework} workloads can't run here: {why}");
                 reported.push(why);
             }
+        }
+        if let Some(sign_in) = &self.sign_in {
+            print_line!("issuer: {}", sign_in.issuer);
         }
         print_line!("page: {}/", self.url());
         print_line!("kubeconfig: {}", self.kubeconfig().display());

@@ -6,6 +6,7 @@ mod data_dir;
 pub mod federation;
 pub mod fleet;
 mod gpus;
+mod sign_in;
 
 use std::path::PathBuf;
 
@@ -32,6 +33,10 @@ pub struct Args {
     /// The NVML library for measuring this machine's GPUs [default: the system's, if there is one]
     #[arg(long, value_name = "PATH")]
     pub nvml_lib: Option<PathBuf>,
+    /// Require sign-in over HTTPS. The kubeconfig has an admin's credentials, and a built-in issuer lets
+    /// anybody on this machine sign in as alice, bob or carol
+    #[arg(long)]
+    pub secure: bool,
 }
 
 /// Runs the command.
@@ -42,7 +47,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             .context("there is no home directory: choose a data directory with --data-dir")?,
     };
     let fleet = fleet::Fleet::load(args.fleet.as_deref())?;
-    let settings = Settings { data_dir, port: args.port, fleet, nvml_lib: args.nvml_lib };
+    let settings = Settings { data_dir, port: args.port, fleet, nvml_lib: args.nvml_lib, is_secure: args.secure };
     // Signals are handled from here on, so that one during the start also leads to an orderly
     // shutdown.
     let mut ended = ShutdownSignal::new()?;

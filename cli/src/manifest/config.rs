@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::config::ConfigObject;
 use manifest::{Object, Problem};
+use protocol::access::{BINDING_KIND, BindingObject};
 use protocol::data::{DATA_KIND, DataObject};
 use protocol::pool::objects::{OWNERSHIP_KIND, OwnershipObject, POOL_KIND, PoolObject};
 use protocol::workload::SpecError;
@@ -94,6 +95,11 @@ pub fn read_pools(files: &[String]) -> Result<Vec<PoolConfig>, Failure> {
 /// files.
 pub fn read_data(files: &[String]) -> Result<Vec<DataObject>, Failure> {
     super::read_each(files, |written| written.check_kind(&[DATA_KIND]).and_then(|()| object(written)))
+}
+
+/// Reads all access bindings of some files (`-` is standard input), or returns the problems of all files.
+pub fn read_bindings(files: &[String]) -> Result<Vec<BindingObject>, Failure> {
+    super::read_each(files, |written| written.check_kind(&[BINDING_KIND]).and_then(|()| object(written)))
 }
 
 fn object<T: ConfigObject>(written: &Object<'_>) -> Result<T, Vec<Problem>> {

@@ -93,6 +93,9 @@ pub fn page(workload: &WorkloadObject, out: &Out) -> String {
         if let Some(place) = status.place_in_queue {
             field("Queue", format!("position {}", api::words::number(place)));
         }
+        if let Some(user) = &status.submitted_by {
+            field("User", user.clone());
+        }
         field("Pool", status.pool.to_string());
         field("Resources", status.resources.to_string());
         if let (Some(cluster), region) = (&status.cluster, &status.region) {

@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 
+use access::audit::AuditLog;
+use access::config::Config;
 use anyhow::Context;
+use api::sign_in::Gate;
 use coordinator::identity::renewal::RenewalIssuer;
 use coordinator::identity::workload_tokens::IssuerUrl;
 use coordinator::replica::StorageLimits;
@@ -32,10 +35,15 @@ pub struct Args {
     /// The address for connections of replicas and agents (QUIC)
     #[arg(long, value_name = "ADDRESS")]
     pub listen: SocketAddr,
-    /// The address of the API and the web page. This version has no login: use a loopback address,
-    /// or a network that only administrators can reach
+    /// The address of the API and the web page. Without --access, whoever reaches it may do everything
     #[arg(long, value_name = "ADDRESS")]
     pub http: SocketAddr,
+    /// Require sign-in, with the certificates, issuers and admins in this file (docs/access.md)
+    #[arg(long, value_name = "FILE")]
+    pub access: Option<PathBuf>,
+    /// The same, but the file may be missing until it has been used once with this data directory
+    #[arg(long, value_name = "FILE", conflicts_with = "access")]
+    pub access_if_exists: Option<PathBuf>,
     /// Another address for /healthz, /readyz and /metrics alone, for probes and Prometheus
     #[arg(long, value_name = "ADDRESS")]
     pub probes: Option<SocketAddr>,
@@ -74,6 +82,10 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     if let Some(id) = explicit_id {
         peers_of(id, &peers)?;
     }
+    let audit_dir = args.data_dir.join("audit");
+    // A lost file must not open the API.
+    let optional = args.access_if_exists.filter(|file| !matches!(file.try_exists(), Ok(false)) || audit_dir.exists());
+    let access = args.access.or(optional).as_deref().map(Config::load).transpose().context("--access")?;
     let credentials = crate::dev::federation::credentials(&args.identity)?;
     let id = explicit_id.map_or_else(|| replica_of_certificate(&credentials, &args.identity), Ok)?;
     let mut ended = ShutdownSignal::new()?;
@@ -93,13 +105,19 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             per_namespace: bytes(args.max_stored_of_namespace),
         },
     };
+    let gate = access.map(|access| Gate::new(access, AuditLog::open(&audit_dir)?, args.http)).transpose()?;
     let running = coordinator::run::start(config).await?;
-    let listeners =
-        api::Listeners { http, probes, allowed_hosts: args.allowed_hosts, default_requests: args.default_requests };
+    let (allowed_hosts, default_requests) = (args.allowed_hosts, args.default_requests);
+    let listeners = api::Listeners { http, probes, allowed_hosts, default_requests, gate: gate.clone() };
     let http = api::serve_beside(&running, listeners).with_context(|| format!("--http {}", args.http))?;
-    print_line!("ready: http://{http}");
+    if gate.is_none() {
+        print_error_line!("warning: sign-in is off, so whoever reaches {http} may do everything: see --access");
+    }
+    let scheme = if gate.as_ref().is_some_and(|gate| gate.tls().is_some()) { "https" } else { "http" };
+    print_line!("ready: {scheme}://{http}");
     ended.wait().await;
     running.stop().await;
+    gate.inspect(|gate| gate.flush());
     Ok(())
 }
 

@@ -51,7 +51,7 @@ fn nodes_are_a_clusters_and_are_not_watched() {
 fn an_unknown_field_names_the_nearest() {
     assert_eq!(
         with("  batch:", "  prioritty: 3\n  batch:"),
-        "error: m.yaml:5:3: spec.prioritty: unknown field: did you mean priority? (known here: pool, priority, preemptible, ray, spark, batch, manifest, placement, data, retries, env, workingDir, dependsOn, expectedDuration, checkpointInterval, idleTimeout, ttlAfterFinished, onClusterLoss, failoverAfter, secrets, tokens, objects)\n"
+        "error: m.yaml:5:3: spec.prioritty: unknown field: did you mean priority? (known here: pool, priority, preemptible, ray, spark, batch, manifest, placement, data, retries, env, workingDir, dependsOn, expectedDuration, checkpointInterval, idleTimeout, ttlAfterFinished, onClusterLoss, failoverAfter, secrets, tokens, objects, gracePeriod)\n"
     );
     assert_eq!(
         with("cpu: 1", "cpus: 1"),
@@ -283,9 +283,9 @@ fn problems_on_standard_input_say_so() {
 
 #[test]
 fn a_bad_address_is_told_apart_from_a_silent_one() {
-    let https = run("https://127.0.0.1:1", &["get"]);
-    assert_eq!(https.code, 2);
-    assert!(https.stderr.contains("https is not supported in this version"), "{https:?}");
+    let ftp = run("ftp://127.0.0.1:1", &["get"]);
+    assert_eq!(ftp.code, 2);
+    assert!(ftp.stderr.contains("it does not begin with http:// or https://"), "{ftp:?}");
     let none = finish(&mut tidewater(None, &["get"]));
     assert_eq!(none.code, 4);
     assert_eq!(

@@ -17,8 +17,8 @@ use rcgen::{
     KeyPair, KeyUsagePurpose, PublicKeyData, SanType, date_time_ymd,
 };
 
-use super::private_file;
 use super::renewal::{ISSUER_FILE, ISSUER_KEY_FILE};
+use protocol::private_file;
 
 const DAY_MS: u64 = 24 * 3_600_000;
 /// How long a certificate is valid, in ms.

@@ -2,6 +2,5 @@
 //! workloads prove their identity to others.
 
 pub mod ca;
-mod private_file;
 pub mod renewal;
 pub mod workload_tokens;

@@ -59,15 +59,15 @@ pub fn store_archived<E>(
     }
     let mut remains = remains.into_iter();
     let deleted = |gone: Gone| {
-        let spec = match gone.remains {
-            Remains::Workload(workload) => workload.spec.clone(),
+        let (spec, pool) = match gone.remains {
+            Remains::Workload(workload) => (workload.spec.clone(), Some(workload.pool.clone())),
             Remains::Archived(_) => {
                 let workload = remains.next().flatten().and_then(|bytes| decode_record::<Workload>(&bytes).ok());
                 // If the log is applied again after a restart, the record may already be deleted.
-                workload.map_or_else(Arc::default, |workload| workload.spec)
+                workload.map_or_else(Default::default, |workload| (workload.spec, Some(workload.pool)))
             }
         };
-        DeletedWorkload { key: gone.key, uid: gone.uid, spec }
+        DeletedWorkload { key: gone.key, uid: gone.uid, spec, pool }
     };
     Ok(gone.into_iter().map(deleted).collect())
 }
@@ -84,12 +84,18 @@ fn number(gone: &Gone) -> Option<u64> {
 pub(super) fn deleted_between(before: &State, now: &State) -> Vec<DeletedWorkload> {
     let is_deleted = |key, uid| now.find(key).is_none_or(|there| there.uid() != uid);
     let live = before.workloads().filter(|w| is_deleted(&w.key, w.uid));
-    let live = live.map(|w| DeletedWorkload { key: w.key.clone(), uid: w.uid, spec: w.spec.clone() });
+    let live = live.map(|w| DeletedWorkload {
+        key: w.key.clone(),
+        uid: w.uid,
+        spec: w.spec.clone(),
+        pool: Some(w.pool.clone()),
+    });
     let archived = before.archive.all().iter().filter(|(key, archived)| is_deleted(key, archived.uid));
     live.chain(archived.map(|(key, archived)| DeletedWorkload {
         key: key.clone(),
         uid: archived.uid,
         spec: Arc::default(),
+        pool: archived.pool().cloned(),
     }))
     .collect()
 }

@@ -82,7 +82,7 @@ impl Replica {
         workloads.extend(newly.map(|(key, _)| key.clone()));
         let mut clusters: BTreeSet<_> = before.clusters.into_keys().collect();
         clusters.extend(self.state.clusters.keys().cloned());
-        let changed = ChangedKeys { workloads, clusters, pools, owners, data };
+        let changed = ChangedKeys { workloads, clusters, pools, owners, data, bindings: true };
         self.outputs.push(Output::Changed(Change { index: self.state.applied, changed, gone }));
     }
 
@@ -129,14 +129,14 @@ impl Replica {
         }
         let entry: LoggedCommand =
             decode_record(&committed.payload).map_err(|e| Fatal::Unreadable { index, cause: e.to_string() })?;
-        if let Command::RaiseLevel { to } = &entry.command {
+        if let Command::RaiseLevel { to } = entry.command.action() {
             self.settings.release.check(*to)?;
         }
         let reports_events = self.leading_term.is_some() && self.event_listener.is_some();
-        let before = reports_events.then(|| StateBefore::of(&self.state, &entry.command));
+        let before = reports_events.then(|| StateBefore::of(&self.state, entry.command.action()));
         let mut applied = self.state.apply(index, &entry.command, entry.at);
         if let Some(before) = before {
-            self.report_events(before.events(&entry.command, &self.state, &applied));
+            self.report_events(before.events(entry.command.action(), &self.state, &applied));
         }
         let gone = store_archived(&mut applied, |kept, dropped| self.driver.archive(kept, dropped))?;
         let change = Change::take(index, &mut applied, gone);
@@ -163,9 +163,9 @@ impl Replica {
             // The cluster was removed in the meantime, so its agent is rejected.
             self.sessions.proposal_lost(&entry.command);
         }
-        let actions = self.sessions.committed(now.mono, &entry.command, applied.effects);
+        let actions = self.sessions.committed(now.mono, entry.command.action(), applied.effects);
         self.carry_out(now, actions);
-        if matches!(entry.command, Command::RemoveCluster { .. }) {
+        if matches!(entry.command.action(), Command::RemoveCluster { .. }) {
             // This can't wait for the next tick: if the cluster is readmitted before that, its
             // agent would keep a session in which it never joins.
             let actions = self.sessions.reject_removed(&self.state);

@@ -232,6 +232,12 @@ fn planned(command: &Command) -> Option<PlannedCommand> {
         | Command::LoseCluster { .. }
         | Command::Cancel { .. }
         | Command::CancelBy { .. }
+        | Command::As { .. }
+        | Command::SetBinding { .. }
+        | Command::DeleteBinding { .. }
+        | Command::CreateToken { .. }
+        | Command::RevokeToken { .. }
+        | Command::TokensUsed { .. }
         | Command::Delete { .. }
         | Command::Forget { .. }
         | Command::SetPool { .. }

@@ -234,7 +234,7 @@ impl Replica {
             AppendError::TooLarge { bytes, limit } => ProposeError::TooLarge { bytes, limit },
         })?;
         // Nothing on a follower waits for a submission that the leader itself has received.
-        if id.replica != self.settings.id || !matches!(entry.command, Command::Submit { .. }) {
+        if id.replica != self.settings.id || !matches!(entry.command.action(), Command::Submit { .. }) {
             self.proposals.last_urgent = number;
         }
         let oldest = self.proposals.accepted.keys().next().unwrap_or(&number);

@@ -66,7 +66,7 @@ impl Replica {
 
     /// Rejects a command that some replica does not support.
     pub(super) fn check_level(&self, command: &Command, needs: u16) -> Result<(), Refusal> {
-        if let Command::RaiseLevel { to } = command
+        if let Command::RaiseLevel { to } = command.action()
             && !self.is_new_federation()
         {
             self.status.check_raise(*to)?;

@@ -37,6 +37,8 @@ pub struct ChangedKeys {
     pub owners: BTreeSet<Namespace>,
     /// Data locations.
     pub data: BTreeSet<DataName>,
+    /// True if access bindings may have changed.
+    pub bindings: bool,
 }
 
 impl ChangedKeys {
@@ -45,9 +47,9 @@ impl ChangedKeys {
         self.workloads.is_empty() && self.clusters.is_empty() && !self.has_configuration()
     }
 
-    /// Returns true if a pool, an ownership rule or a data location changed.
+    /// Returns true if a pool, an ownership rule, a data location or a binding changed.
     pub fn has_configuration(&self) -> bool {
-        !(self.pools.is_empty() && self.owners.is_empty() && self.data.is_empty())
+        self.bindings || !(self.pools.is_empty() && self.owners.is_empty() && self.data.is_empty())
     }
 }
 

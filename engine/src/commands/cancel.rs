@@ -54,7 +54,7 @@ impl CommandContext<'_> {
             return Ok(Outcome::Ended { phase, version });
         }
         let stop = if cancels || hurries { self.stop_number(key) } else { None };
-        let level = self.state.level;
+        let (level, user) = (self.state.level, &self.user().unwrap_or_else(|| user.to_owned()));
         self.change(key, |w, now| {
             w.delete_requested |= deletes;
             if let (Some(number), Some(attempt)) = (stop, w.attempts.last_mut()) {

@@ -16,6 +16,7 @@ pub(super) struct CommandContext<'a> {
     pub(super) state: &'a mut State,
     pub(super) index: LogIndex,
     pub(super) now: UnixMs,
+    pub(super) sender: Option<super::access::CommandSender>,
     effects: Vec<Effect>,
     changed: ChangedKeys,
     gone: Vec<Gone>,
@@ -25,7 +26,16 @@ pub(super) struct CommandContext<'a> {
 impl<'a> CommandContext<'a> {
     pub(super) fn new(state: &'a mut State, index: LogIndex) -> Self {
         let now = state.now;
-        Self { state, index, now, effects: vec![], changed: ChangedKeys::default(), gone: vec![], archived: vec![] }
+        Self {
+            state,
+            index,
+            now,
+            sender: None,
+            effects: vec![],
+            changed: ChangedKeys::default(),
+            gone: vec![],
+            archived: vec![],
+        }
     }
 
     /// Goes back to the state before the command, and forgets its results.
@@ -105,6 +115,11 @@ impl<'a> CommandContext<'a> {
     /// Marks a data location as created, changed or deleted.
     pub(super) fn data_changed(&mut self, data: &DataName) {
         self.changed.data.insert(data.clone());
+    }
+
+    /// Marks the access bindings as changed.
+    pub(super) fn bindings_changed(&mut self) {
+        self.changed.bindings = true;
     }
 
     /// Returns the next command number of a cluster, and marks it as used.

@@ -1,7 +1,7 @@
 //! Deletes an object only if it is still the one that the user saw. It may have changed since, or
 //! another object may have its name.
 
-use protocol::ids::{DataName, LogIndex, Namespace, PoolName, Uid, WorkloadKey};
+use protocol::ids::{BindingName, DataName, LogIndex, Namespace, PoolName, Uid, WorkloadKey};
 
 use super::cancel::AfterEnd;
 use super::context::CommandContext;
@@ -26,6 +26,9 @@ pub enum DeletionTarget {
     OwnershipRule(Namespace),
     /// A data location.
     Data(DataName),
+    /// An access binding.
+    #[n(4, level = 4)]
+    Binding(BindingName),
 }
 
 impl CommandContext<'_> {
@@ -49,6 +52,7 @@ impl CommandContext<'_> {
             }
             DeletionTarget::Pool(name) => self.state.pools.get(name).map(|pool| pool.version),
             DeletionTarget::OwnershipRule(owner) => self.state.pools.owners().get(owner).map(|rule| rule.version),
+            DeletionTarget::Binding(name) => self.state.access.bindings.get(name).map(|binding| binding.version),
             DeletionTarget::Data(name) => self.state.data.get(name).map(|data| data.version),
         };
         if let (Some(now), Some(expected)) = (current, version)
@@ -61,6 +65,7 @@ impl CommandContext<'_> {
             DeletionTarget::Pool(name) => self.delete_pool(name),
             DeletionTarget::OwnershipRule(owner) => self.delete_ownership_rule(owner),
             DeletionTarget::Data(name) => self.delete_data(name),
+            DeletionTarget::Binding(name) => self.delete_binding(name),
         }
     }
 }

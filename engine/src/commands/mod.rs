@@ -12,17 +12,19 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use protocol::access::BindingSpec;
 use protocol::control::{AttemptReport, ClusterInfo, GroupPlacement};
 use protocol::data::DataSpec;
 use protocol::identity::Identity;
 use protocol::ids::{
-    AttemptId, AttemptNumber, ClusterName, CommandNumber, DataName, Incarnation, LogIndex, Namespace, PoolName,
-    ReplicaId, Term, Uid, UnixMs, WorkloadKey,
+    AttemptId, AttemptNumber, BindingName, ClusterName, CommandNumber, DataName, Incarnation, LogIndex, Namespace,
+    PoolName, ReplicaId, Term, Uid, UnixMs, WorkloadKey,
 };
 use protocol::pool::{Amounts, OwnershipSpec, PoolSpec};
 use protocol::workload::WorkloadSpec;
 use serde::{Deserialize, Serialize};
 
+use crate::access::Caller;
 use crate::level::Level;
 use crate::lifecycle::Phase;
 use crate::state::State;
@@ -31,6 +33,7 @@ use crate::state::pools::CreditGrant;
 use crate::state::reasons::Decision;
 use crate::token_keys::PublicKey;
 
+mod access;
 mod applied;
 mod archive;
 mod begin_term;
@@ -42,6 +45,7 @@ mod delete_data;
 mod delete_exactly;
 mod delete_ownership_rule;
 mod delete_pool;
+mod dispatch;
 mod end;
 mod end_drained;
 mod end_idle;
@@ -82,9 +86,7 @@ pub use forget::MAX_REASON;
 pub use refusal::Refusal;
 pub use submit_list::Submission;
 
-use cancel::AfterEnd;
 use context::CommandContext;
-use submit::SentContents;
 
 /// A command of the log.
 #[derive(Debug, Clone, PartialEq, Eq, record::Record)]
@@ -298,6 +300,54 @@ pub enum Command {
         /// Whether its attempt gets no grace period, even if it is being stopped already.
         is_immediate: bool,
     },
+    /// Applies a user's command, if the user may send it.
+    #[n(45, level = 4)]
+    As {
+        /// The user.
+        caller: Arc<Caller>,
+        /// The command.
+        command: Box<Command>,
+    },
+    /// Creates or changes an access binding.
+    #[n(46, level = 4)]
+    SetBinding {
+        /// Its name.
+        name: BindingName,
+        /// Its new specification.
+        spec: Box<BindingSpec>,
+        /// The condition for the change.
+        expect: Expect,
+    },
+    /// Deletes an access binding.
+    #[n(47, level = 4)]
+    DeleteBinding {
+        /// Its name.
+        name: BindingName,
+    },
+    /// Creates a token for automation. The command's user is its creator.
+    #[n(48, level = 4)]
+    CreateToken {
+        /// Its name.
+        name: String,
+        /// The hash of its text.
+        hash: String,
+        /// Its groups.
+        groups: Vec<String>,
+        /// Its expiry.
+        expires_at: UnixMs,
+    },
+    /// Revokes a token for automation.
+    #[n(49, level = 4)]
+    RevokeToken {
+        /// Its name.
+        name: String,
+    },
+    /// Records that tokens were used.
+    #[n(50, level = 4)]
+    TokensUsed {
+        /// Their names.
+        names: Vec<String>,
+    },
 }
 
 /// The condition for a change, so that nobody overwrites what they have not seen.
@@ -476,49 +526,7 @@ impl State {
         self.now = self.now.max(at);
         self.sweep_contents();
         let mut context = CommandContext::new(self, index);
-        let outcome = match command {
-            Command::BeginTerm { term } => context.begin_term(*term),
-            Command::Submit { key, uid, spec } => {
-                context.submit(key, *uid, Arc::new(WorkloadSpec::clone(spec)), &SentContents::new())
-            }
-            Command::SubmitList { items, atomic } => context.submit_list(items, *atomic),
-            Command::Bind(binding) => context.bind(binding),
-            Command::Join { info, incarnation, last_command, attempts } => {
-                context.join(info, *incarnation, *last_command, attempts)
-            }
-            Command::Report { cluster, report } => context.report(cluster, report),
-            Command::LoseCluster { cluster } => context.lose_cluster(cluster),
-            Command::Cancel { key } => context.cancel(key, AfterEnd::KeepRecord),
-            Command::CancelBy { key, user, is_immediate } => context.cancel_by(key, user, *is_immediate),
-            Command::Delete { key } => context.cancel(key, AfterEnd::DeleteRecord),
-            Command::Forget { key, attempt, reason } => context.forget(key, *attempt, reason),
-            Command::Expire { key, uid } => context.expire(key, *uid),
-            Command::Preempt(preemption) => context.preempt(preemption),
-            Command::SetPool { name, spec, expect } => context.set_pool(name, spec, *expect),
-            Command::DeletePool { name } => context.delete_pool(name),
-            Command::SetOwnershipRule { owner, spec, expect } => context.set_ownership_rule(owner, spec, *expect),
-            Command::DeleteOwnershipRule { owner } => context.delete_ownership_rule(owner),
-            Command::EndIdle(end) => context.end_idle(end),
-            Command::SetData { name, spec, expect } => context.set_data(name, spec, *expect),
-            Command::DeleteData { name } => context.delete_data(name),
-            Command::Grow(growth) => context.grow(growth),
-            Command::GrantCredit(grant) => context.grant_credit(grant),
-            Command::Cordon { cluster, to } => context.cordon(cluster, to),
-            Command::EndDrained(end) => context.end_drained(end),
-            Command::RemoveCluster { cluster, reason, lost_for_good } => {
-                context.remove_cluster(cluster, reason, *lost_for_good)
-            }
-            Command::Fence(fence) => context.fence(fence),
-            Command::SetTokenKey { replica, key } => context.set_token_key(*replica, *key),
-            Command::DeleteExactly { what, version } => context.delete_exactly(what, *version),
-            Command::Remember { term, memory } => context.remember(*term, memory),
-            Command::RaiseLevel { to } => context.raise_level(*to),
-            #[cfg(feature = "planted")]
-            Command::Rehearse { by } => context.rehearse(*by),
-            Command::Archive { workloads } => context.archive(workloads),
-            Command::Resume { key, uid } => context.resume(key, *uid),
-            Command::Revoke { whose } => context.revoke(whose),
-        };
+        let outcome = context.apply(command);
         context.finish(outcome)
     }
 }

@@ -36,6 +36,32 @@ pub enum Refusal {
         /// The uid.
         uid: Uid,
     },
+    /// The user lacks a role.
+    #[error("{why}")]
+    Forbidden {
+        /// The action, and the binding that would allow it.
+        why: String,
+    },
+    /// The user has too many workloads in queues.
+    #[error("{user} has {limit} queued workloads, which is the limit: wait until some have started, or cancel some")]
+    TooManyQueued {
+        /// The user.
+        user: String,
+        /// The limit.
+        limit: u64,
+    },
+    /// There are too many bindings or tokens.
+    #[error("{why}")]
+    AccessLimit {
+        /// The limit, and what to do.
+        why: String,
+    },
+    /// No such binding or token.
+    #[error("there is no {what}")]
+    Missing {
+        /// Its kind and name.
+        what: String,
+    },
     /// No such workload.
     #[error("there is no workload {key}")]
     NoWorkload {

@@ -24,6 +24,7 @@ impl CommandContext<'_> {
         mut spec: Arc<WorkloadSpec>,
         sent: &SentContents<'_>,
     ) -> Result<Outcome, Refusal> {
+        let submitter = self.submitter(key, uid, &spec)?;
         if let Some(existing) = self.state.find(key) {
             // The same UID means the same submission: its client did not get the first response.
             return if existing.uid() == uid {
@@ -82,6 +83,7 @@ impl CommandContext<'_> {
             in_doubt: false,
             skipped: AttemptNumber(0),
             infrastructure_failures: 0,
+            submitter,
         };
         workload.remember(TimelineEvent::Submitted, self.now);
         self.add(workload);

@@ -23,7 +23,7 @@ pub struct Submission {
 impl Command {
     /// Returns the workloads that it submits, alone or as a list.
     pub fn submissions(&self) -> impl Iterator<Item = (&WorkloadKey, Uid, &WorkloadSpec)> {
-        let (single, list) = match self {
+        let (single, list) = match self.action() {
             Command::Submit { key, uid, spec } => (Some((key, *uid, &**spec)), &[][..]),
             Command::SubmitList { items, .. } => (None, &items[..]),
             _ => (None, &[][..]),
@@ -33,7 +33,7 @@ impl Command {
 
     /// Returns true if it submits workloads. Such a command can be repeated: a UID creates only one.
     pub fn is_submission(&self) -> bool {
-        matches!(self, Command::Submit { .. } | Command::SubmitList { .. })
+        matches!(self.action(), Command::Submit { .. } | Command::SubmitList { .. })
     }
 }
 

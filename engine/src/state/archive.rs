@@ -8,12 +8,13 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use protocol::ids::{ClusterName, LogIndex, Uid, UnixMs, WorkloadKey};
+use protocol::ids::{ClusterName, LogIndex, PoolName, Uid, UnixMs, WorkloadKey};
 use record::Record;
 
 use super::codec::packed;
 use super::listing::stored_size;
 use super::{State, Workload};
+use crate::level::Level;
 use crate::lifecycle::Phase;
 use crate::state::demand_mix::GangRequest;
 
@@ -47,6 +48,9 @@ pub(crate) struct SharedDetails {
     cluster: Option<ClusterName>,
     /// The requests of its members.
     pub(crate) asks: GangRequest,
+    /// Its pool, which decides who may see it.
+    #[n(2, default, level = 4)]
+    pool: Option<PoolName>,
 }
 
 /// The part of an archived workload that stays in memory.
@@ -71,6 +75,11 @@ impl Archived {
     /// Returns the cluster of its last attempt.
     pub fn cluster(&self) -> Option<&ClusterName> {
         self.alike.cluster.as_ref()
+    }
+
+    /// Returns its pool, unless it was archived below feature level 4.
+    pub fn pool(&self) -> Option<&PoolName> {
+        self.alike.pool.as_ref()
     }
 }
 
@@ -107,11 +116,13 @@ impl Archive {
         details
     }
 
-    fn add(&mut self, workload: &Workload, bytes: u64) -> u64 {
+    fn add(&mut self, workload: &Workload, bytes: u64, level: Level) -> u64 {
         let number = self.numbered;
         self.numbered += 1;
         let cluster = workload.attempts.last().map(|attempt| attempt.cluster.clone());
-        let shared = self.share(Arc::new(SharedDetails { cluster, asks: GangRequest::of(&workload.spec.gang()) }));
+        let pool = (level >= Level(4)).then(|| workload.pool.clone());
+        let shared =
+            self.share(Arc::new(SharedDetails { cluster, pool, asks: GangRequest::of(&workload.spec.gang()) }));
         let archived = Archived {
             number,
             uid: workload.uid,
@@ -167,7 +178,7 @@ impl State {
     pub(crate) fn archive(&mut self, key: &WorkloadKey) -> Option<ArchivedWorkload> {
         let workload = self.workloads.remove(key)?;
         self.indices.remove(&workload);
-        let number = self.archive.add(&workload, stored_size(&workload.spec));
+        let number = self.archive.add(&workload, stored_size(&workload.spec), self.level);
         if let Some(archived) = self.archive.get(key) {
             self.indices.insert_archived(key, archived);
         }
@@ -185,34 +196,4 @@ impl State {
     }
 }
 
-/// Stores the map like a `BTreeMap`: `record` does not support [`OrdMap`], whose clones share
-/// memory.
-mod codec {
-    use imbl::OrdMap;
-    use protocol::ids::WorkloadKey;
-    use record::{Fault, Reader, Record, Schema, Writer};
-
-    use super::Archived;
-    use crate::state::codec::in_order;
-
-    pub fn write(all: &OrdMap<WorkloadKey, Archived>, to: &mut Writer) {
-        to.map::<WorkloadKey, Archived>(all.len());
-        for (key, archived) in all {
-            key.write(to);
-            archived.write(to);
-        }
-    }
-
-    pub fn read(from: &mut Reader<'_>) -> Result<OrdMap<WorkloadKey, Archived>, Fault> {
-        let length = from.map::<WorkloadKey, Archived>()?;
-        let mut all = from.list_with_capacity(length);
-        for _ in 0..length {
-            all.push((WorkloadKey::read(from)?, Archived::read(from)?));
-        }
-        in_order(all)
-    }
-
-    pub fn describe(schema: &mut Schema) -> String {
-        format!("{{{}: {}}}", WorkloadKey::describe(schema), Archived::describe(schema))
-    }
-}
+super::codec::stored_map!(codec, WorkloadKey, Archived);

@@ -56,6 +56,53 @@ pub(super) fn in_order<K: Ord + Clone + Display, V: Clone>(pairs: Vec<(K, V)>) -
     }
 }
 
+/// Stores a map like a `BTreeMap`: `record` does not support [`OrdMap`], whose clones share memory.
+pub(crate) mod shared_map {
+    use std::fmt::Display;
+
+    use imbl::OrdMap;
+    use record::{Fault, Reader, Record, Schema, Writer};
+
+    pub fn write<K: Record + Ord, V: Record>(all: &OrdMap<K, V>, to: &mut Writer) {
+        to.map::<K, V>(all.len());
+        for (key, value) in all {
+            key.write(to);
+            value.write(to);
+        }
+    }
+
+    pub fn read<K: Record + Ord + Clone + Display, V: Record + Clone>(
+        from: &mut Reader<'_>,
+    ) -> Result<OrdMap<K, V>, Fault> {
+        let length = from.map::<K, V>()?;
+        let mut all = from.list_with_capacity(length);
+        for _ in 0..length {
+            all.push((K::read(from)?, V::read(from)?));
+        }
+        super::in_order(all)
+    }
+
+    pub fn describe<K: Record, V: Record>(schema: &mut Schema) -> String {
+        format!("{{{}: {}}}", K::describe(schema), V::describe(schema))
+    }
+}
+
+/// Declares a module for `#[n(with = …)]` that stores such a map.
+macro_rules! stored_map {
+    ($name:ident, $key:ty, $value:ty) => {
+        mod $name {
+            #[allow(unused_imports)]
+            use super::*;
+            pub(super) use crate::state::codec::shared_map::{read, write};
+
+            pub fn describe(schema: &mut record::Schema) -> String {
+                crate::state::codec::shared_map::describe::<$key, $value>(schema)
+            }
+        }
+    };
+}
+pub(crate) use stored_map;
+
 /// Workloads are stored without the map's keys, which they contain.
 pub(super) mod workloads {
     use std::sync::Arc;

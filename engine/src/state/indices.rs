@@ -116,6 +116,8 @@ pub(crate) struct Indices {
     pub(crate) phases: BTreeMap<Phase, u64>,
     /// The number of workloads in each namespace, archived or not.
     pub(crate) counts: Counts,
+    /// The number of queued workloads of each account.
+    pub(crate) queued_by: OrdMap<String, u64>,
 }
 
 impl Indices {
@@ -173,6 +175,9 @@ impl Indices {
 
     pub(super) fn insert(&mut self, workload: &Workload) {
         *self.phases.entry(workload.phase).or_default() += 1;
+        if let Some(submitter) = workload.submitter.as_ref().filter(|_| workload.phase == Phase::Queued) {
+            *self.queued_by.entry(submitter.account.clone()).or_default() += 1;
+        }
         if workload.phase == Phase::Queued {
             self.queue.insert(QueueKey::of(workload), workload.key.clone());
             let queue = &mut self.usage.entry(workload.pool.clone()).or_default().queue;
@@ -210,6 +215,11 @@ impl Indices {
     }
 
     pub(super) fn remove(&mut self, workload: &Workload) {
+        if let Some(submitter) = workload.submitter.as_ref().filter(|_| workload.phase == Phase::Queued)
+            && let Some(count @ 2..) = self.queued_by.remove(&submitter.account)
+        {
+            self.queued_by.insert(submitter.account.clone(), count - 1);
+        }
         self.decrement_phase(workload.phase);
         if workload.phase == Phase::Queued {
             self.queue.remove(&QueueKey::of(workload));

@@ -88,6 +88,14 @@ impl<'a> WorkloadRecord<'a> {
         }
     }
 
+    /// Returns its pool, if that is known.
+    pub fn pool(self) -> Option<&'a protocol::ids::PoolName> {
+        match self {
+            Self::InMemory(workload) => Some(&workload.pool),
+            Self::Archived(_, archived) => archived.pool(),
+        }
+    }
+
     /// Returns its ID.
     pub fn uid(self) -> Uid {
         match self {

@@ -76,6 +76,10 @@ pub struct Workload {
     #[serde(skip)]
     #[n(22, default, level = 3)]
     pub infrastructure_failures: u32,
+    /// The user who submitted it, if sign-in was enabled.
+    #[serde(skip)]
+    #[n(23, default, level = 4)]
+    pub submitter: Option<Arc<crate::access::Submitter>>,
 }
 
 impl Workload {

@@ -25,8 +25,15 @@ impl Api {
     /// Makes a client for coordinators at these addresses.
     pub fn new(urls: Vec<String>) -> anyhow::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let client = reqwest::Client::builder().no_proxy().timeout(Duration::from_secs(10)).build()?;
+        let client = access::client::plain().timeout(Duration::from_secs(10)).build()?;
         Ok(Self { urls, answered: 0.into(), client, runtime })
+    }
+
+    /// Returns a client that sends a token with each request.
+    pub fn with_token(self, token: &str) -> anyhow::Result<Self> {
+        let headers = [(reqwest::header::AUTHORIZATION, format!("Bearer {token}").parse()?)].into_iter().collect();
+        let client = access::client::plain().timeout(Duration::from_secs(10)).default_headers(headers).build()?;
+        Ok(Self { client, ..self })
     }
 
     /// Returns the coordinators' addresses.

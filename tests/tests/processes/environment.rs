@@ -95,10 +95,13 @@ impl TestEnvironment {
         let mut command = Command::new(tidewater());
         command.args(arguments).env(MARK, &self.mark).env("TMPDIR", self.path("tmp"));
         // The user's own servers and settings must not affect the test.
-        for name in ["TIDEWATER_SERVER", "TIDEWATER_KUBECONFIG", "CLICOLOR_FORCE"] {
+        for name in ["TIDEWATER_SERVER", "TIDEWATER_KUBECONFIG", "TIDEWATER_TOKEN", "CLICOLOR_FORCE"] {
             command.env_remove(name);
         }
-        command.env("XDG_DATA_HOME", self.path("data")).current_dir(self.dir.path());
+        command
+            .env("XDG_DATA_HOME", self.path("data"))
+            .env("XDG_CONFIG_HOME", self.path("config"))
+            .current_dir(self.dir.path());
         command
     }
 

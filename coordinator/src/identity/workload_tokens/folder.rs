@@ -6,8 +6,8 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use super::super::private_file;
 use super::key::SigningKey;
+use protocol::private_file;
 
 const FOLDER: &str = "workload-keys";
 /// The file extension of keys.

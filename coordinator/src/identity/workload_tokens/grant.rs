@@ -56,6 +56,8 @@ pub(super) struct Grant {
     pub pool: PoolName,
     /// The namespace, if an ownership rule exists for it.
     pub owner: Option<Namespace>,
+    /// The user who submitted the workload.
+    pub submitter: Option<String>,
     pub audience: String,
     pub lifetime: Span,
 }
@@ -83,6 +85,7 @@ pub(super) fn authorize(state: &State, cluster: &ClusterName, request: &TokenReq
         cluster: cluster.clone(),
         pool: workload.pool.clone(),
         owner: state.pools.owners().contains_key(namespace).then(|| namespace.clone()),
+        submitter: workload.submitter.as_ref().map(|submitter| submitter.user.clone()),
         audience: audience.clone(),
         lifetime: named.life(),
     })
@@ -112,6 +115,8 @@ struct TidewaterClaims {
     pool: PoolName,
     #[serde(skip_serializing_if = "Option::is_none")]
     owner: Option<Namespace>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    submitter: Option<String>,
 }
 
 impl Claims {
@@ -141,6 +146,7 @@ impl Grant {
                 attempt: self.attempt.to_string(),
                 pool: self.pool.clone(),
                 owner: self.owner.clone(),
+                submitter: self.submitter.clone(),
             },
         }
     }

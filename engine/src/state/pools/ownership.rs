@@ -1,7 +1,7 @@
 //! Chooses the pool of a workload that names none: the pool of its owner's rule, or else of the
 //! rule of the owner's parent, and so on. If no rule names a pool, it is the default pool.
 //!
-//! The owner is the workload's namespace, until users have identities.
+//! The owner is the workload's namespace.
 
 use protocol::ids::{Namespace, PoolName};
 

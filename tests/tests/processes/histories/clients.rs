@@ -51,7 +51,7 @@ impl Client {
     /// Makes a client for coordinators at these addresses.
     pub fn new(urls: &[String], seed: u64) -> anyhow::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let http = reqwest::Client::builder().no_proxy().build()?;
+        let http = access::client::plain().build()?;
         let limit = Duration::from_secs(8);
         Ok(Self { urls: urls.to_vec(), http, runtime, limit, random: ChaCha8Rng::seed_from_u64(seed) })
     }

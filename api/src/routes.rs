@@ -1,0 +1,160 @@
+//! All routes, each with the role that it needs. A route can only be added together with that role.
+
+use std::collections::HashMap;
+
+use axum::Router;
+use axum::handler::Handler;
+use axum::http::Method;
+use axum::routing::{MethodFilter, on};
+use protocol::access::Role::{self, Admin, Operator, Submitter, Viewer};
+
+use self::Needs::{Everywhere, InNamespace, Nothing, SignIn, Somewhere};
+use crate::sign_in::{audit, identity, tokens, web};
+use crate::{
+    Api, ROOT, backup, bulk, capacity, clusters, config, cordons, dashboard, explain, forecast, forget, health, issuer,
+    listing, logs, metrics, pages, restored, revocations, upgrade, workloads,
+};
+
+/// What a caller needs before a handler runs. Reads then leave out the workloads that the caller may not
+/// see, and the engine checks each change against its object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Needs {
+    /// No credential.
+    Nothing,
+    /// A valid credential.
+    SignIn,
+    /// This role in any scope.
+    Somewhere(Role),
+    /// This role in the request's namespace.
+    InNamespace(Role),
+    /// This role for all namespaces and pools.
+    Everywhere(Role),
+}
+
+/// A route.
+#[derive(Debug, Clone)]
+pub struct Route {
+    /// Its method.
+    pub method: Method,
+    /// Its path, with placeholders in braces.
+    pub path: String,
+    /// What it does, as `auth can-i` and the audit log call it.
+    pub verb: &'static str,
+    /// The kind of its object.
+    pub kind: &'static str,
+    /// What it needs.
+    pub needs: Needs,
+}
+
+/// The routes by path.
+#[derive(Debug, Default)]
+pub struct RouteTable(HashMap<String, Vec<Route>>);
+
+impl RouteTable {
+    /// Returns all routes.
+    pub fn all(&self) -> impl Iterator<Item = &Route> {
+        self.0.values().flatten()
+    }
+
+    pub(crate) fn find(&self, method: &Method, path: &str) -> Option<&Route> {
+        let method = if method == Method::HEAD { &Method::GET } else { method };
+        self.0.get(path)?.iter().find(|route| route.method == method)
+    }
+}
+
+/// Collects handlers and their entries.
+#[derive(Default)]
+pub(crate) struct Routes {
+    pub(crate) router: Router<Api>,
+    pub(crate) table: RouteTable,
+}
+
+impl Routes {
+    /// Adds a route. `request` is its method and path.
+    pub(crate) fn on<T: 'static>(
+        mut self,
+        request: &str,
+        (verb, kind): (&'static str, &'static str),
+        needs: Needs,
+        handler: impl Handler<T, Api>,
+    ) -> Self {
+        let (method, path) = request.split_once(' ').expect("a route has a method and a path");
+        let (method, path) = (method.parse::<Method>().expect("the method is valid"), path.replace('…', ROOT));
+        let filter = MethodFilter::try_from(method.clone()).expect("the method is a standard one");
+        self.router = self.router.route(&path, on(filter, handler));
+        self.table.0.entry(path.clone()).or_default().push(Route { method, path, verb, kind, needs });
+        self
+    }
+}
+
+/// Returns the entries of all routes.
+pub fn table() -> RouteTable {
+    all().table
+}
+
+pub(crate) fn all() -> Routes {
+    let groups: [fn(Routes) -> Routes; 6] =
+        [of_workloads, of_fleet, of_coordinators, of_sign_in, config::routes, pages::routes];
+    groups.into_iter().fold(Routes::default(), |routes, add| add(routes))
+}
+
+#[rustfmt::skip]
+fn of_workloads(routes: Routes) -> Routes {
+    let one = |method: &str, rest: &str| format!("{method} …/namespaces/{{namespace}}/workloads/{{name}}{rest}");
+    routes
+        .on("GET …/workloads", ("list", "workloads"), Somewhere(Viewer), listing::list_all)
+        .on("POST …/workloads", ("create", "workloads"), Somewhere(Submitter), bulk::create)
+        .on("GET …/namespaces/{namespace}/workloads", ("list", "workloads"), InNamespace(Viewer), listing::list)
+        .on("POST …/namespaces/{namespace}/workloads", ("create", "workloads"), InNamespace(Submitter), workloads::create)
+        .on(&one("GET", ""), ("get", "workloads"), InNamespace(Viewer), workloads::get)
+        .on(&one("DELETE", ""), ("delete", "workloads"), InNamespace(Submitter), workloads::delete)
+        .on(&one("POST", "/cancel"), ("cancel", "workloads"), InNamespace(Submitter), workloads::cancel)
+        .on(&one("POST", "/forget"), ("forget", "workloads"), InNamespace(Operator), forget::post)
+        .on(&one("POST", "/resume"), ("resume", "workloads"), InNamespace(Operator), restored::resume)
+        .on("GET /explain/{namespace}/{name}", ("explain", "workloads"), InNamespace(Viewer), explain::get)
+        .on("GET /forecast/{namespace}/{name}", ("forecast", "workloads"), InNamespace(Viewer), forecast::get_forecast)
+        .on("GET /logs/{namespace}/{name}", ("get", "logs"), InNamespace(Viewer), logs::get)
+        .on("POST /dashboard/{namespace}/{name}", ("open", "dashboards"), InNamespace(Submitter), dashboard::post)
+}
+
+fn of_fleet(routes: Routes) -> Routes {
+    routes
+        .on("GET /capacity", ("get", "capacity"), Somewhere(Viewer), capacity::get)
+        .on("POST /whatif", ("simulate", "changes"), Everywhere(Viewer), forecast::post_whatif)
+        .on("GET …/clusters", ("list", "clusters"), Somewhere(Viewer), clusters::list)
+        .on("GET …/clusters/{name}", ("get", "clusters"), Somewhere(Viewer), clusters::get)
+        .on("GET …/clusters/{name}/nodes", ("list", "nodes"), Somewhere(Viewer), clusters::nodes)
+        .on("DELETE …/clusters/{name}", ("delete", "clusters"), Everywhere(Operator), cordons::remove)
+        .on("POST …/clusters/{name}/cordon", ("cordon", "clusters"), Everywhere(Operator), cordons::cordon)
+        .on("POST …/clusters/{name}/uncordon", ("uncordon", "clusters"), Everywhere(Operator), cordons::uncordon)
+        .on("POST …/clusters/{name}/drain", ("drain", "clusters"), Everywhere(Operator), cordons::drain)
+}
+
+fn of_coordinators(routes: Routes) -> Routes {
+    routes
+        .on("GET /backup", ("get", "backups"), Everywhere(Admin), backup::get)
+        .on("GET /restored", ("get", "restores"), Everywhere(Viewer), restored::get)
+        .on("GET /upgrade", ("get", "upgrades"), Everywhere(Viewer), upgrade::get)
+        .on("POST /upgrade", ("finish", "upgrades"), Everywhere(Admin), upgrade::post)
+        .on("GET /revocations", ("list", "revocations"), Everywhere(Viewer), revocations::get)
+        .on("POST /revocations", ("create", "revocations"), Everywhere(Admin), revocations::post)
+        .on("GET /metrics", ("get", "metrics"), Everywhere(Viewer), metrics::get)
+        .on("GET /healthz", ("get", "health"), Nothing, health::healthz)
+        .on("GET /readyz", ("get", "health"), Nothing, health::readyz)
+        .on(&format!("GET {}", issuer::CONFIGURATION), ("get", "keys"), Nothing, issuer::configuration)
+        .on(&format!("GET {}", issuer::KEYS), ("get", "keys"), Nothing, issuer::keys)
+}
+
+fn of_sign_in(routes: Routes) -> Routes {
+    routes
+        .on("GET /auth/issuers", ("list", "issuers"), Nothing, web::issuers)
+        .on("GET /auth/login", ("begin", "sessions"), Nothing, web::login)
+        .on("GET /auth/callback", ("begin", "sessions"), Nothing, web::callback)
+        .on("POST /auth/logout", ("end", "sessions"), SignIn, web::logout)
+        .on("GET /auth/whoami", ("get", "sessions"), SignIn, identity::whoami)
+        .on("GET /auth/can-i", ("get", "permissions"), SignIn, identity::can_i)
+        .on("GET /auth/tokens", ("list", "tokens"), SignIn, tokens::list)
+        .on("POST /auth/tokens", ("create", "tokens"), Somewhere(Viewer), tokens::create)
+        .on("DELETE /auth/tokens/{name}", ("revoke", "tokens"), SignIn, tokens::revoke)
+        .on("GET /audit", ("get", "audit"), Everywhere(Admin), audit::search)
+}

@@ -1,0 +1,183 @@
+//! The way of a request through sign-in: credential, limits, role, handler and audit log.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use access::limits::Permit;
+use axum::RequestPartsExt;
+use axum::body::{Body, HttpBody};
+use axum::extract::{MatchedPath, RawPathParams, Request};
+use axum::http::request::Parts;
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use engine::access::{Rights, Target};
+use engine::state::pools::Pools;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use protocol::ids::Namespace;
+
+use super::audit::Entry;
+use super::credentials::{Credential, has_stored_token};
+use super::session::{Session, needs_no_state};
+use super::snapshot::Snapshot;
+use super::{Gate, lock, web};
+use crate::Api;
+use crate::errors::ApiError;
+use crate::routes::{Needs, Route};
+use crate::server::Peer;
+
+/// Checks a route's role. `namespace` is that of the request.
+pub(super) fn authorize(
+    route: &Route,
+    namespace: Option<&Namespace>,
+    rights: &Rights,
+    pools: &Pools,
+) -> Result<(), ApiError> {
+    let (role, target) = match route.needs {
+        Needs::Nothing | Needs::SignIn => return Ok(()),
+        Needs::Somewhere(role) => (role, Target::Shared),
+        Needs::InNamespace(role) => (role, namespace.map_or(Target::Everything, Target::PartOf)),
+        Needs::Everywhere(role) => (role, Target::Everything),
+    };
+    Ok(rights.check(&format!("{} {}", route.verb, route.kind), role, target, pools)?)
+}
+
+/// Runs a request if its sender may send it.
+pub(crate) async fn run(api: &Api, gate: &Arc<Gate>, request: Request, next: Next) -> Response {
+    let (mut parts, body) = request.into_parts();
+    let path = parts.extensions.get::<MatchedPath>();
+    let route = path.and_then(|path| api.routes().find(&parts.method, path.as_str()));
+    if route.is_some_and(|route| route.needs == Needs::Nothing && route.kind != "sessions") {
+        return next.run(Request::from_parts(parts, body)).await;
+    }
+    let names = parts.extract::<RawPathParams>().await.ok();
+    let mut entry = Entry::new(gate, &parts, route, names.as_ref());
+    let namespace = names.iter().flatten().find(|(name, _)| *name == "namespace").map(|(_, value)| value.to_owned());
+    let response = match gate.admit(api, &parts, route.map(|route| (route, namespace)), &mut entry).await {
+        Err(ApiError::Unauthenticated(why)) if web::is_for_page(&parts) => web::sign_in_page(gate, &parts, why),
+        Err(refusal) => refusal.into_response(),
+        Ok(None) => next.run(Request::from_parts(parts, body)).await,
+        Ok(Some(session)) => {
+            parts.extensions.insert(session.clone());
+            entry.begin(&session);
+            let response = next.run(Request::from_parts(parts, metered(body, &session, false))).await;
+            if response.status().is_success() && route.is_some_and(changes_rights) {
+                // The user's next request must see the change. Otherwise it arrives with the next copy.
+                let _ = gate.snapshots.confirm(api).await;
+            }
+            response.map(|body| metered(body, &session, true))
+        }
+    };
+    entry.finish(&response);
+    response
+}
+
+fn changes_rights(route: &Route) -> bool {
+    !route.method.is_safe() && ["accessbindings", "tokens", "resourcepools", "upgrades"].contains(&route.kind)
+}
+
+impl Gate {
+    /// Returns the session of a request; `None` for the sign-in pages.
+    async fn admit(
+        self: &Arc<Self>,
+        api: &Api,
+        request: &Parts,
+        route: Option<(&Route, Option<String>)>,
+        entry: &mut Entry<'_>,
+    ) -> Result<Option<Arc<Session>>, ApiError> {
+        if request.extensions.get::<Peer>().is_some_and(|peer| !peer.is_tls && !peer.on_loopback)
+            && !self.config.plain_http
+        {
+            self.permit(&entry.address(), entry)?;
+            return Err(ApiError::Forbidden("this address needs HTTPS: write https:// in the server's URL".into()));
+        }
+        if route.as_ref().is_some_and(|(route, _)| route.needs == Needs::Nothing) {
+            return self.permit(&entry.address(), entry).map(|_| None);
+        }
+        let (credential, mut snapshot) = self.identify(api, request, entry).await?;
+        entry.set_user(&credential.caller);
+        let permit = self.permit(credential.caller.account(), entry)?;
+        if !snapshot.is_trusted() && !needs_no_state(&credential.caller) {
+            snapshot = self.confirmed(api).await.map_err(|_| {
+                ApiError::Unavailable(
+                    "this replica has no quorum, so it can't check your rights: try another one".into(),
+                )
+            })?;
+        }
+        if let Some((route, namespace)) = route {
+            let namespace = namespace.map(Namespace::new).transpose()?;
+            let check = |Snapshot { state, .. }: &Snapshot| {
+                authorize(route, namespace.as_ref(), &state.access.rights(&credential.caller), &state.pools)
+            };
+            if let Err(refusal) = check(&snapshot) {
+                // The binding may just have been created through another replica.
+                snapshot = self.confirmed(api).await.map_err(|_| refusal)?;
+                check(&snapshot)?;
+            }
+        }
+        let session = Session::new(self, credential, &snapshot, permit);
+        session.check(&snapshot.state)?;
+        Ok(Some(Arc::new(session)))
+    }
+
+    /// Authenticates a request. Failures count against the limits of its address.
+    async fn identify(
+        &self,
+        api: &Api,
+        request: &Parts,
+        entry: &mut Entry<'_>,
+    ) -> Result<(Credential, Arc<Snapshot>), ApiError> {
+        let snapshot = match self.snapshots.latest() {
+            Some(latest) => latest,
+            None => self.confirmed(api).await?,
+        };
+        let rejection = match self.authenticate(request, &snapshot.state) {
+            Ok(credential) => return Ok((credential, snapshot)),
+            Err(rejection) => rejection,
+        };
+        let _permit = self.permit(&entry.address(), entry)?;
+        if !has_stored_token(&request.headers) {
+            return Err(rejection);
+        }
+        // The token may just have been created through another replica.
+        let snapshot = self.confirmed(api).await?;
+        Ok((self.authenticate(request, &snapshot.state)?, snapshot))
+    }
+
+    async fn confirmed(&self, api: &Api) -> Result<Arc<Snapshot>, ApiError> {
+        self.snapshots.confirm(api).await?;
+        Ok(self.snapshots.latest().expect("a copy was just made"))
+    }
+
+    fn permit(&self, account: &str, entry: &mut Entry<'_>) -> Result<Permit, ApiError> {
+        self.limiter.admit(account, Instant::now()).map_err(|exceeded| {
+            if !lock(&self.throttled).insert(account.to_owned()) {
+                entry.omit();
+            }
+            let message = format!("{} has reached the limit of {}: try again later", account.trim(), exceeded.limit);
+            ApiError::Limited { message, retry_after_s: exceeded.retry_after_s }
+        })
+    }
+}
+
+/// Counts the bytes of a body against the user's limit. A stream that `ends_with_session` breaks off then, so
+/// that its reader can't take it for complete.
+fn metered(body: Body, session: &Arc<Session>, ends_with_session: bool) -> Body {
+    if let Some(bytes) = body.size_hint().exact() {
+        session.permit.count(bytes);
+        return body;
+    }
+    let (counter, session) = (session.clone(), session.clone());
+    let chunks = body.into_data_stream().inspect_ok(move |chunk| counter.permit.count(chunk.len() as u64));
+    if !ends_with_session {
+        return Body::from_stream(chunks);
+    }
+    let ended = Box::pin(async move { session.ended().await });
+    Body::from_stream(stream::unfold(Some((chunks, ended)), |open| async move {
+        let (mut chunks, mut ended) = open?;
+        tokio::select! {
+            biased;
+            () = &mut ended => Some((Err(axum::Error::new("the session has ended")), None)),
+            chunk = chunks.next() => Some((chunk?, Some((chunks, ended)))),
+        }
+    }))
+}

@@ -1,0 +1,223 @@
+//! Every route with every role, in and out of scope, and with every kind of bad credential.
+
+use access::dev_issuer::DevIssuer;
+use api::routes::Route;
+use serde_json::{Value, json};
+
+use super::{Site, job, object};
+
+const ROLES: [&str; 4] = ["viewer", "submitter", "operator", "admin"];
+
+/// The object of a route, which decides the scopes that allow it.
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Object {
+    /// It needs no credential.
+    Public,
+    /// It needs no binding.
+    Own,
+    /// Any scope.
+    Shared,
+    /// The namespace `team-a`, in any pool.
+    Namespace,
+    /// All of the namespace `team-a`.
+    WholeNamespace,
+    /// A workload of `team-a` in `research`.
+    Workload,
+    /// The pool `research`.
+    Pool,
+    /// The whole federation.
+    Everything,
+}
+
+/// Returns the lowest role and the object of a route, as `docs/access.md` has them. This list is independent of
+/// the one in the API, so a new route needs an entry here too.
+fn expected(route: &Route) -> (&'static str, Object) {
+    let path = route
+        .path
+        .replace(api::ROOT, "…")
+        .replace("/namespaces/{namespace}/workloads", "/W")
+        .replace("/{namespace}", "");
+    match (route.method.as_str(), path.trim_end_matches("/{name}")) {
+        ("GET", "/healthz" | "/readyz" | "/.well-known/openid-configuration" | "/openid/v1/jwks") => {
+            ("", Object::Public)
+        }
+        ("GET", "/auth/issuers" | "/auth/login" | "/auth/callback" | "/style.css") => ("", Object::Public),
+        ("GET", "/auth/whoami" | "/auth/can-i" | "/auth/tokens" | "/live.js") | ("POST", "/auth/logout") => {
+            ("", Object::Own)
+        }
+        ("GET", "/" | "/events" | "/capacity" | "…/workloads" | "…/clusters" | "…/clusters/{name}/nodes")
+        | ("GET", "…/resourcepools" | "…/ownershiprules" | "…/datalocations")
+        | ("POST", "/auth/tokens") => ("viewer", Object::Shared),
+        ("GET", "…/W") if !path.ends_with("{name}") => ("viewer", Object::Namespace),
+        ("GET", "…/W" | "/explain" | "/forecast" | "/logs" | "/workloads") => ("viewer", Object::Workload),
+        ("POST", "…/W" | "…/workloads" | "…/W/{name}/cancel" | "/dashboard") | ("DELETE", "…/W") => {
+            ("submitter", Object::Workload)
+        }
+        ("POST", "…/W/{name}/forget" | "…/W/{name}/resume") => ("operator", Object::Workload),
+        ("GET", "/metrics" | "/restored" | "/upgrade" | "/revocations") | ("POST", "/whatif") => {
+            ("viewer", Object::Everything)
+        }
+        ("POST", "…/clusters/{name}/cordon" | "…/clusters/{name}/uncordon" | "…/clusters/{name}/drain")
+        | ("DELETE", "…/clusters")
+        | ("POST" | "PUT" | "DELETE", "…/datalocations") => ("operator", Object::Everything),
+        ("POST" | "PUT" | "DELETE", "…/resourcepools") => ("admin", Object::Pool),
+        ("POST" | "PUT" | "DELETE", "…/ownershiprules") => ("admin", Object::WholeNamespace),
+        ("GET", "…/accessbindings") if !path.ends_with("{name}") => ("admin", Object::Shared),
+        ("GET" | "POST" | "PUT" | "DELETE", "…/accessbindings") => ("admin", Object::Workload),
+        ("GET", "/backup" | "/audit") | ("POST", "/upgrade" | "/revocations") | ("DELETE", "/auth/tokens") => {
+            ("admin", Object::Everything)
+        }
+        _ => panic!("{} {} has no entry in the matrix", route.method, route.path),
+    }
+}
+
+/// Returns each scope with the objects that it covers, besides shared ones.
+fn scopes() -> [(&'static str, Value, &'static [Object]); 6] {
+    use Object::{Everything, Namespace, Pool, WholeNamespace, Workload};
+    [
+        ("all", json!({}), &[Namespace, WholeNamespace, Workload, Pool, Everything]),
+        ("namespace", json!({"namespaces": ["team-a"]}), &[Namespace, WholeNamespace, Workload]),
+        ("subtree", json!({"pools": ["ml"]}), &[Namespace, Workload, Pool]),
+        ("both", json!({"namespaces": ["team-a"], "pools": ["research"]}), &[Namespace, Workload]),
+        ("other-namespace", json!({"namespaces": ["team-b"], "pools": ["ml"]}), &[]),
+        ("other-pool", json!({"namespaces": ["team-a"], "pools": ["other"]}), &[Namespace]),
+    ]
+}
+
+/// Returns a valid path and body for a route.
+fn request(route: &Route) -> (String, Value) {
+    let scope = json!({"role": "viewer", "subjects": [{"kind": "User", "name": "x"}], "namespaces": ["team-a"], "pools": ["research"]});
+    let mut new = job("new", json!({"pool": "research"}));
+    new["metadata"]["namespace"] = json!("team-a");
+    let (name, body) = match (route.verb, route.kind) {
+        (_, "resourcepools") => ("research", object("ResourcePool", "research", json!({"parent": "ml"}))),
+        (_, "ownershiprules") => ("team-a", object("OwnershipRule", "team-a", json!({"pool": "research"}))),
+        (_, "datalocations") => {
+            ("corpus", object("DataLocation", "corpus", json!({"size": "1Gi", "clusters": ["east"]})))
+        }
+        (_, "accessbindings") => ("guest", object("AccessBinding", "guest", scope)),
+        (_, "tokens") => ("robot", json!({"name": "new"})),
+        (_, "clusters" | "nodes") => ("east", Value::Null),
+        (_, "revocations") => ("", json!({"identity": "cluster/east"})),
+        ("create", "workloads") => ("", json!({"kind": "List", "items": [new]})),
+        ("forget", _) => ("train", json!({"reason": "it is gone"})),
+        _ => ("train", Value::Null),
+    };
+    let has_body = ["POST", "PUT"].contains(&route.method.as_str());
+    (route.path.replace("{namespace}", "team-a").replace("{name}", name), if has_body { body } else { Value::Null })
+}
+
+async fn site() -> Site {
+    let site = Site::start().await;
+    for route in api::routes::table().all().filter(|route| route.verb == "update" && route.kind != "resourcepools") {
+        site.create(route.kind, request(route).1).await;
+    }
+    site.create_token(&site.root, json!({"name": "robot"})).await;
+    site.create("namespaces/team-a/workloads", job("train", json!({"data": [{"name": "corpus"}]}))).await;
+    site.core.place().await;
+    site.create("namespaces/team-a/workloads", job("covert", json!({"data": [{"name": "corpus"}]}))).await;
+    site.core.set(|switches| switches.log = vec![Ok(b"train-command".to_vec())]);
+    site
+}
+
+/// Returns the status and the beginning of a response.
+async fn send(site: &Site, token: &str, route: &Route, query: &str) -> (u16, String) {
+    let (path, body) = request(route);
+    if path == "/events" {
+        let mut events = site.stream(token, &path).await;
+        let mut text = String::new();
+        // Parts come in reverse order of their names.
+        while events.code == 200 && !text.contains("data: clusters") {
+            text += &events.line().await.unwrap();
+        }
+        return (events.code, text);
+    }
+    if route.kind == "dashboards" || route.kind == "backups" {
+        let bearer = format!("Bearer {token}");
+        let headers =
+            [("authorization", bearer.as_str()), ("connection", "upgrade"), ("upgrade", api::dashboard::PROTOCOL)];
+        return (site.api.stream_with(route.method.as_str(), &path, &headers).await.code, String::new());
+    }
+    let answer = site.ask(token, route.method.as_str(), &format!("{path}{query}"), &body).await;
+    (answer.code, answer.body)
+}
+
+/// Returns everything that a request could change.
+async fn contents(site: &Site) -> Vec<Value> {
+    let mut all =
+        vec![site.get(&site.root, "/auth/tokens").await.json(), site.get(&site.root, "/revocations").await.json()];
+    for kind in ["workloads", "resourcepools", "ownershiprules", "datalocations", "accessbindings", "clusters"] {
+        let list = site.get(&site.root, &format!("…/{kind}")).await.json();
+        all.extend(list["items"].as_array().unwrap().iter().map(|item| item["metadata"].clone()));
+    }
+    all
+}
+
+#[tokio::test]
+async fn every_route_allows_exactly_its_roles_and_scopes() {
+    let site = site().await;
+    let mut users = vec![("nobody".to_owned(), None, &[][..])];
+    for (rank, role) in ROLES.into_iter().enumerate() {
+        for (name, scope, objects) in scopes() {
+            users.push((format!("{role}-{name}"), Some(rank), objects));
+            site.user(&format!("{role}-{name}"), role, scope).await;
+        }
+    }
+    let (before, mut faults) = (contents(&site).await, vec![]);
+    for route in api::routes::table().all() {
+        let (role, object) = expected(route);
+        for (user, rank, objects) in &users {
+            let has_role = *rank >= ROLES.iter().position(|known| *known == role);
+            let is_allowed = has_role
+                && (matches!(object, Object::Public | Object::Own | Object::Shared) || objects.contains(&object));
+            let (code, body) = send(&site, &site.token(user), route, if is_allowed { "?dryRun=All" } else { "" }).await;
+            // Objects that the user may not see are missing.
+            let is_refused = code == 403 || (code == 404 && matches!(object, Object::Workload));
+            let reveals =
+                !objects.contains(&Object::Workload) && (body.contains("covert") || body.contains("train-command"));
+            let lacks_remedy = code == 403 && !body.is_empty() && !body.contains("needs an AccessBinding");
+            if is_refused == is_allowed || reveals || lacks_remedy || (code == 401 && object != Object::Public) {
+                faults.push(format!("{user}: {} {}: {code} {body:.300}", route.method, route.path));
+            }
+        }
+    }
+    assert!(faults.is_empty(), "{}", faults.join("\n"));
+    assert_eq!(contents(&site).await, before);
+}
+
+#[tokio::test]
+async fn no_route_accepts_a_bad_credential() {
+    let site = site().await;
+    let with = |claim: &str, value: Value| {
+        let mut claims = site.issuer.claims("root", &[]);
+        claims[claim] = value;
+        site.issuer.sign(&claims)
+    };
+    let claims = site.issuer.claims("root", &[]);
+    let revoked = site.create_token(&site.root, json!({"name": "root"})).await;
+    assert_eq!(site.get(&revoked, "/audit").await.code, 200);
+    assert_eq!(site.ask(&site.root, "DELETE", "/auth/tokens/root", &Value::Null).await.code, 200);
+    let signed_out = site.token("root");
+    assert_eq!(site.ask(&signed_out, "POST", "/auth/logout", &Value::Null).await.code, 200);
+    let encode = |text: &str| access::secret::encode(text);
+    let credentials = [
+        ("missing", String::new()),
+        ("expired", with("exp", json!(access::now() - 1))),
+        ("not valid yet", with("nbf", json!(access::now() + 3_000))),
+        ("wrong audience", with("aud", json!("another-service"))),
+        ("foreign issuer", with("iss", json!("https://issuer.invalid"))),
+        ("foreign key", DevIssuer::new(String::new()).sign(&claims)),
+        ("unsigned", format!("{}.{}.", encode(r#"{"alg":"none"}"#), encode(&claims.to_string()))),
+        ("revoked", revoked),
+        ("guessed", access::secret::new_token("robot")),
+        ("signed out", signed_out),
+    ];
+    let before = contents(&site).await;
+    for route in api::routes::table().all().filter(|route| expected(route).1 != Object::Public) {
+        for (kind, token) in &credentials {
+            assert_eq!(send(&site, token, route, "").await.0, 401, "{kind}: {} {}", route.method, route.path);
+        }
+    }
+    assert_eq!((site.get("", "/no/such/path").await.code, site.get("", "/healthz").await.code), (401, 200));
+    assert_eq!(contents(&site).await, before);
+}

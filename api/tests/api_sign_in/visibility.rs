@@ -1,0 +1,101 @@
+//! Tenants that share a pool learn only the pool and size of each other's workloads.
+
+use coordinator::handle::Consistency;
+use engine::commands::Command;
+use engine::plan;
+use protocol::control::AttemptState;
+use serde_json::{Value, json};
+
+use super::{Site, job, object};
+
+/// Checks that all views of team B's workload name team A's to an admin, except for `nameless` ones, and never to team B.
+async fn check_views(site: &Site, bob: &str, nameless: &[&str]) {
+    let paths = [
+        "…/workloads",
+        "…/workloads?limit=1",
+        "…/namespaces/team-b/workloads/own",
+        "/explain/team-b/own",
+        "/forecast/team-b/own",
+        "/workloads/team-b/own",
+        "/",
+        "…/datalocations",
+        "…/clusters",
+        "…/workloads?watch=true&timeoutSeconds=0",
+        "…/workloads?watch=true&timeoutSeconds=0&resourceVersion=6",
+    ];
+    for path in paths {
+        let (own, all) = (site.get(bob, path).await, site.get(&site.root, path).await);
+        assert_eq!(own.code, 200, "{path}: {}", own.body);
+        assert!(!own.body.contains("covert") && !own.body.contains("team-a"), "{path}: {}", own.body);
+        assert!(all.body.contains("covert") || nameless.contains(&path), "{path} proves nothing: {}", all.body);
+    }
+}
+
+async fn site() -> (Site, String) {
+    let site = Site::start().await;
+    site.create("datalocations", object("DataLocation", "corpus", json!({"size": "1Gi", "clusters": ["east"]}))).await;
+    let bob = site.user("bob", "submitter", json!({"namespaces": ["team-b"], "pools": ["research"]})).await;
+    (site, bob)
+}
+
+fn spec(priority: u32) -> Value {
+    json!({"pool": "research", "priority": priority, "expectedDuration": "1h", "data": [{"name": "corpus"}]})
+}
+
+#[tokio::test]
+async fn a_waiting_workload_does_not_name_its_blockers() {
+    let (site, bob) = site().await;
+    site.create("namespaces/team-a/workloads", job("covert-running", spec(0))).await;
+    site.core.place().await;
+    site.core.report("team-a/covert-running", AttemptState::Running).await;
+    let submitted = site.ask(&bob, "POST", "…/namespaces/team-b/workloads", &job("own", spec(0))).await;
+    assert_eq!((submitted.code, submitted.body.contains("covert")), (201, false), "{}", submitted.body);
+    assert_eq!(submitted.json()["status"]["submittedBy"], "bob");
+    check_views(&site, &bob, &["…/clusters", "…/namespaces/team-b/workloads/own"]).await;
+    let why = site.get(&bob, "/explain/team-b/own").await.json();
+    assert!(why["text"].as_str().unwrap().contains("of pool research"), "{why}");
+
+    site.ask(&site.root, "POST", "…/clusters/east/drain", &Value::Null).await;
+    assert!(!site.get(&bob, "…/clusters/east").await.body.contains("covert"));
+}
+
+#[tokio::test]
+async fn a_preempted_workload_does_not_name_its_preemptor_even_after_its_deletion() {
+    let (site, bob) = site().await;
+    site.create("namespaces/team-b/workloads", job("own", spec(0))).await;
+    site.core.place().await;
+    site.core.report("team-b/own", AttemptState::Running).await;
+    site.create("namespaces/team-a/workloads", job("covert-urgent", spec(9))).await;
+    let capacity = site.core.switches.lock().unwrap().capacity.clone();
+    let planned = site.core.handle.read(Consistency::Stale, move |view| {
+        // The planner preempts only for a workload that has waited for a while.
+        let (memory, later) = (plan::plan(view.state, &capacity, view.now, 10).memory, view.now.plus(60_000));
+        plan::plan_again(view.state, &capacity, (&memory, &mut Default::default()), later, plan::PlanLimits::of(10))
+            .preemptions
+    });
+    let preemption = planned.await.unwrap().pop().expect("the urgent workload preempts");
+    site.core.handle.propose(Command::Preempt(Box::new(preemption))).await.unwrap();
+    site.core.report("team-b/own", AttemptState::Stopped).await;
+    site.core.place().await;
+    check_views(&site, &bob, &["…/clusters"]).await;
+
+    site.ask(&site.root, "DELETE", "…/namespaces/team-a/workloads/covert-urgent", &Value::Null).await;
+    site.core.report("team-a/covert-urgent", AttemptState::Stopped).await;
+    let own = site.get(&bob, "…/namespaces/team-b/workloads/own").await.body;
+    assert!(own.contains("preempted by another workload of pool research") && !own.contains("covert"), "{own}");
+}
+
+#[tokio::test]
+async fn names_and_uids_of_others_are_not_confirmed() {
+    let (site, bob) = site().await;
+    site.create("namespaces/team-a/workloads", job("covert", spec(0))).await;
+    let mut copy = job("own", spec(0));
+    copy["metadata"]["uid"] =
+        site.get(&site.root, "…/namespaces/team-a/workloads/covert").await.json()["metadata"]["uid"].take();
+    let refused = site.ask(&bob, "POST", "…/namespaces/team-b/workloads", &copy).await;
+    assert!(!refused.failure(409, "AlreadyExists").contains("covert"));
+    let existing = site.ask(&bob, "POST", "…/namespaces/team-a/workloads", &job("covert", spec(0))).await;
+    let missing = site.ask(&bob, "POST", "…/namespaces/team-a/workloads", &job("missing", spec(0))).await;
+    assert_eq!(existing.failure(403, "Forbidden"), missing.failure(403, "Forbidden"));
+    assert_eq!(site.stream(&bob, "/events?workload=team-a/covert").await.code, 403);
+}

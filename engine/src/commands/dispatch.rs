@@ -1,0 +1,66 @@
+//! Passes each command to its handler.
+
+use std::sync::Arc;
+
+use protocol::workload::WorkloadSpec;
+
+use super::cancel::AfterEnd;
+use super::context::CommandContext;
+use super::submit::SentContents;
+use super::{Command, Outcome, Refusal};
+
+impl CommandContext<'_> {
+    pub(super) fn apply(&mut self, command: &Command) -> Result<Outcome, Refusal> {
+        match command {
+            Command::BeginTerm { term } => self.begin_term(*term),
+            Command::Submit { key, uid, spec } => {
+                self.submit(key, *uid, Arc::new(WorkloadSpec::clone(spec)), &SentContents::new())
+            }
+            Command::SubmitList { items, atomic } => self.submit_list(items, *atomic),
+            Command::Bind(binding) => self.bind(binding),
+            Command::Join { info, incarnation, last_command, attempts } => {
+                self.join(info, *incarnation, *last_command, attempts)
+            }
+            Command::Report { cluster, report } => self.report(cluster, report),
+            Command::LoseCluster { cluster } => self.lose_cluster(cluster),
+            Command::Cancel { key } => self.cancel(key, AfterEnd::KeepRecord),
+            Command::CancelBy { key, user, is_immediate } => self.cancel_by(key, user, *is_immediate),
+            Command::Delete { key } => self.cancel(key, AfterEnd::DeleteRecord),
+            Command::Forget { key, attempt, reason } => self.forget(key, *attempt, reason),
+            Command::Expire { key, uid } => self.expire(key, *uid),
+            Command::Preempt(preemption) => self.preempt(preemption),
+            Command::SetPool { name, spec, expect } => self.set_pool(name, spec, *expect),
+            Command::DeletePool { name } => self.delete_pool(name),
+            Command::SetOwnershipRule { owner, spec, expect } => self.set_ownership_rule(owner, spec, *expect),
+            Command::DeleteOwnershipRule { owner } => self.delete_ownership_rule(owner),
+            Command::EndIdle(end) => self.end_idle(end),
+            Command::SetData { name, spec, expect } => self.set_data(name, spec, *expect),
+            Command::DeleteData { name } => self.delete_data(name),
+            Command::Grow(growth) => self.grow(growth),
+            Command::GrantCredit(grant) => self.grant_credit(grant),
+            Command::Cordon { cluster, to } => self.cordon(cluster, to),
+            Command::EndDrained(end) => self.end_drained(end),
+            Command::RemoveCluster { cluster, reason, lost_for_good } => {
+                self.remove_cluster(cluster, reason, *lost_for_good)
+            }
+            Command::Fence(fence) => self.fence(fence),
+            Command::SetTokenKey { replica, key } => self.set_token_key(*replica, *key),
+            Command::DeleteExactly { what, version } => self.delete_exactly(what, *version),
+            Command::Remember { term, memory } => self.remember(*term, memory),
+            Command::RaiseLevel { to } => self.raise_level(*to),
+            #[cfg(feature = "planted")]
+            Command::Rehearse { by } => self.rehearse(*by),
+            Command::Archive { workloads } => self.archive(workloads),
+            Command::Resume { key, uid } => self.resume(key, *uid),
+            Command::Revoke { whose } => self.revoke(whose),
+            Command::As { caller, command } => self.apply_as(caller, command),
+            Command::SetBinding { name, spec, expect } => self.set_binding(name, spec, *expect),
+            Command::DeleteBinding { name } => self.delete_binding(name),
+            Command::CreateToken { name, hash, groups, expires_at } => {
+                self.create_token(name, hash, groups, *expires_at)
+            }
+            Command::RevokeToken { name } => self.revoke_token(name),
+            Command::TokensUsed { names } => self.tokens_used(names),
+        }
+    }
+}

@@ -18,8 +18,8 @@ spec:
     - ports:
         - port: quic
           protocol: UDP
-    # Access to the API includes all rights, so it is limited to pods of this namespace with this
-    # label. `kubectl port-forward` connects from within the pod.
+    # The API is limited to pods of this namespace with this label; add a policy for your
+    # ingress. `kubectl port-forward` connects from within the pod.
     - from:
         - podSelector:
             matchLabels:
@@ -40,4 +40,10 @@ spec:
         - port: 53
           protocol: UDP
         - port: 53
+          protocol: TCP
+    # The keys of issuers and API servers.
+    - ports:
+        - port: 443
+          protocol: TCP
+        - port: 6443
           protocol: TCP

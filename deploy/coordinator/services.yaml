@@ -19,7 +19,7 @@ spec:
       targetPort: quic
       protocol: UDP
 ---
-# The API and the web pages. This version has no login, so network.yaml limits access.
+# The API and the web pages. network.yaml limits who can connect.
 apiVersion: v1
 kind: Service
 metadata:

@@ -54,6 +54,7 @@ spec:
             - --identity=/identity
             - --listen=0.0.0.0:7600
             - --http=0.0.0.0:7700
+            - --access-if-exists=/access/access.yaml
             - --probes=0.0.0.0:7701
             - --peer=1=coordinator-1.coordinators:7600
             - --peer=2=coordinator-2.coordinators:7600
@@ -65,6 +66,9 @@ spec:
                   fieldPath: metadata.name
             - name: RUST_LOG
               value: info
+            # The image has no CAs for the issuers' certificates.
+            - name: SSL_CERT_FILE
+              value: /access/roots.crt
           ports:
             - name: quic
               containerPort: 7600
@@ -114,7 +118,16 @@ spec:
               mountPath: /identity
               subPathExpr: $(POD_NAME)
               readOnly: true
+            - name: access
+              mountPath: /access
+              readOnly: true
       volumes:
+        # It is optional, so that an upgrade does not turn sign-in on. Once it was on, replicas need it.
+        - name: access
+          secret:
+            secretName: coordinator-access
+            optional: true
+            defaultMode: 0440
         - name: identities
           projected:
             defaultMode: 0440

@@ -15,10 +15,11 @@ use testbed::{
     Binaries, Component, ControlPlane, Image, Images, NodeSettings, Settings, Tool, drivers_may_make_executors,
 };
 
+use super::api::Api;
 use super::balancer;
 use super::deploy::{Kubectl, NAMESPACE, folder};
 use super::environment::{MARK, TIMEOUT, TestEnvironment};
-use super::install::{IMAGE, batch, forward, give_disks, hello, image, image_as, tell};
+use super::install::{IMAGE, batch, give_disks, hello, image, image_as, tell};
 use super::planes::{programs, runtime};
 use super::program::{Program, tidewater};
 use crate::TestResult;
@@ -79,7 +80,10 @@ pub fn as_written(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     let balancer = balancer::play(&runtime, &planes[0])?;
 
     prepare(test_env, &binaries, &planes, &fleet)?;
+    let script = format!("{script}\ntidewater token create test --group tidewater:admins > token");
     let used = run(test_env, &script).and_then(|()| {
+        let refusal = super::install::forward(test_env, &kubectls[0])?.1.workloads().err();
+        ensure!(refusal.is_some_and(|error| error.to_string().contains("401")), "a new installation is open");
         used(test_env, &kubectls[0])?;
         upgraded(test_env, &kubectls[0], &upgrade)?;
         restored(test_env, &kubectls[0], &restore)
@@ -127,7 +131,7 @@ fn run(test_env: &TestEnvironment, script: &str) -> anyhow::Result<()> {
     command.args(["-euo", "pipefail", "-c", &script]).current_dir(test_env.path("person"));
     let path = std::env::var("PATH").unwrap_or_default();
     command.env("PATH", format!("{}:{path}", test_env.path("person-bin").display())).env(MARK, test_env.mark());
-    command.env("KUBECACHEDIR", test_env.path("kubectl"));
+    command.env("KUBECACHEDIR", test_env.path("kubectl")).env("TIDEWATER_KUBECONFIG", "access/admin.kubeconfig");
     let mut program = Program::start("commands", command, &test_env.path("tmp"))?;
     let status = program.until_ended(WHOLE)?;
     let printed = program.out();
@@ -135,6 +139,12 @@ fn run(test_env: &TestEnvironment, script: &str) -> anyhow::Result<()> {
     let shown = printed.lines().skip_while(|line| !line.starts_with("Forwarding from"));
     shown.for_each(|line| eprintln!("    | {line}"));
     Ok(())
+}
+
+/// Forwards a port to the API, and returns an admin's client for it.
+fn forward(test_env: &TestEnvironment, kubectl: &Kubectl<'_>) -> anyhow::Result<(Program, Api)> {
+    let (forwarding, api) = super::install::forward(test_env, kubectl)?;
+    Ok((forwarding, api.with_token(std::fs::read_to_string(test_env.path("person/token"))?.trim())?))
 }
 
 /// Installs the manifests of another release while a job runs.
@@ -206,7 +216,9 @@ fn restored(test_env: &TestEnvironment, kubectl: &Kubectl<'_>, script: &str) -> 
     api.submit(&batch("survives", json!(["sleep", "3600"])))?;
     api.until("survives", &["Running"], TIMEOUT)?;
     let backup = test_env.path("person/tw.backup").display().to_string();
-    test_env.run(&["--server", &api.places().join(","), "backup", &backup])?.with_code(0)?;
+    test_env
+        .run(&["--server", &api.places().join(","), "--token-file", "person/token", "backup", &backup])?
+        .with_code(0)?;
     drop(forwarding);
     give_disks(test_env, kubectl, "second")?;
     run(test_env, script)?;

@@ -23,6 +23,7 @@ mod plan;
 mod quality;
 mod records;
 mod result;
+mod sign_in;
 mod start_latency;
 mod usage;
 mod waits;
@@ -61,6 +62,8 @@ enum Name {
     Waits,
     /// Work that preempted training loops and a Ray Train job lose
     Grace,
+    /// Time that sign-in adds to a request, with 1,000 users and 10,000 bindings
+    SignIn,
 }
 
 /// Runs a benchmark, prints a table and, as the last line, a JSON object.
@@ -101,6 +104,7 @@ fn main() -> ExitCode {
         Name::Dispatch => dispatch::run(args.quick),
         Name::StartLatency => start_latency::run(args.quick),
         Name::Grace => grace::run(args.quick),
+        Name::SignIn => sign_in::run(args.quick),
         Name::Records => records::run(args.quick),
         Name::Waits => waits::run(args.quick, args.save),
     };

@@ -3,6 +3,7 @@
 use coordinator::handle::Consistency;
 use engine::commands::Command;
 use engine::plan;
+use protocol::codec::{decode_record, encode_record};
 use protocol::control::AttemptState;
 use serde_json::{Value, json};
 
@@ -98,4 +99,25 @@ async fn names_and_uids_of_others_are_not_confirmed() {
     let missing = site.ask(&bob, "POST", "…/namespaces/team-a/workloads", &job("missing", spec(0))).await;
     assert_eq!(existing.failure(403, "Forbidden"), missing.failure(403, "Forbidden"));
     assert_eq!(site.stream(&bob, "/events?workload=team-a/covert").await.code, 403);
+}
+
+#[tokio::test]
+async fn archived_workloads_keep_their_pool_and_a_snapshot_keeps_all_rights() {
+    let (site, bob) = site().await;
+    site.create_token(&bob, json!({"name": "robot"})).await;
+    for (name, pool) in [("own", "research"), ("covert", "other")] {
+        site.create("namespaces/team-b/workloads", job(name, json!({"pool": pool}))).await;
+        site.ask(&site.root, "POST", &format!("…/namespaces/team-b/workloads/{name}/cancel"), &Value::Null).await;
+    }
+    let state = async || site.core.handle.read(Consistency::Stale, |view| view.state.clone()).await.unwrap();
+    let workloads = state().await.ended().map(|workload| (workload.key.clone(), workload.uid)).collect();
+    site.core.handle.propose(Command::Archive { workloads }).await.unwrap();
+    let listed = site.get(&bob, "…/workloads").await.body;
+    assert!(listed.contains("own-command") && !listed.contains("covert"), "{listed}");
+    assert_eq!(site.get(&bob, "/explain/team-b/covert").await.code, 404);
+
+    let state = state().await;
+    assert_eq!(state.ended().count(), 0);
+    let loaded: engine::State = decode_record(&encode_record(&state).unwrap()).unwrap();
+    assert!(loaded == state);
 }

@@ -160,6 +160,7 @@ const BEFORE_RELEASE: &[(&str, Test)] = &[
     ("issuers::of_others_sign_in_people_and_service_accounts", issuers::of_others),
     ("grace::ray_and_spark_save_as_processes", grace::of_frameworks),
     ("grace::jobs_save_in_pods", grace::in_pods),
+    ("grace::spark_saves_in_pods", grace::of_spark_in_pods),
 ];
 
 fn main() -> ExitCode {

@@ -40,16 +40,26 @@ signal.signal(signal.SIGTERM, lambda *_: print("the driver was told"))
 trainer = Trainer.remote()
 print(ray.get(trainer.run.remote()))
 "#;
-/// The driver of Spark needs an executor to save.
+/// The driver of Spark waits until a task on an executor has saved.
 const SPARK_DRIVER: &str = r#"
-import signal, time
+import os, signal, threading, time
 from pyspark import SparkContext
-context, signals = SparkContext(), []
-signal.signal(signal.SIGTERM, lambda *_: signals.append(1))
-context.range(10).sum()
+folder = os.path.dirname(os.path.abspath(__file__))
+def until(name):
+    while not os.path.exists(f"{folder}/{name}"): time.sleep(0.1)
+def on_signal(name):
+    signal.signal(signal.SIGTERM, lambda *_: open(f"{folder}/{name}", "w").close())
+def task(_):
+    on_signal("worker-was-told")
+    open(f"{folder}/worker-runs", "w").close()
+    until("worker-was-told")
+context = SparkContext()
+on_signal("driver-was-told")
+threading.Thread(target=lambda: context.range(1, numSlices=1).foreach(task), daemon=True).start()
+until("worker-runs")
 print("handlers are set", flush=True)
-while not signals: time.sleep(0.1)
-print("the driver has saved", context.range(10).sum(), flush=True)
+until("driver-was-told"), until("worker-was-told"), time.sleep(2)
+print("the driver and the worker have saved", flush=True)
 "#;
 
 /// A batch job resumes, and `describe` tells how each kind of stop went.
@@ -65,13 +75,31 @@ pub fn of_processes(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
 /// Ray Train resumes, and the processes of Ray and Spark jobs are told.
 pub fn of_frameworks(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     let mut federation = Federation::start(test_env)?;
-    Scenario { test_env, federation: &federation, in_pods: false }.frameworks()?;
+    let scene = Scenario { test_env, federation: &federation, in_pods: false };
+    scene.spark_saves()?;
+    scene.ray_saves()?;
     federation.stop()?;
     Ok(TestResult::Passed)
 }
 
-/// All of that holds for manifests on a real node.
+/// All of that holds for Jobs and RayJobs on a real node.
 pub fn in_pods(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
+    on_a_real_node(test_env, |scene| {
+        scene.stops_are_described()?;
+        scene.resumes("loop", |name, command| scene.batch(name, LOOP, command))?;
+        scene.ray_saves()
+    })
+}
+
+/// It holds for a SparkApplication too.
+pub fn of_spark_in_pods(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
+    on_a_real_node(test_env, |scene| scene.spark_saves())
+}
+
+fn on_a_real_node(
+    test_env: &TestEnvironment,
+    test: fn(&Scenario<'_>) -> anyhow::Result<()>,
+) -> anyhow::Result<TestResult> {
     let operators = [Component::KubeRay, Component::SparkOperator];
     node::check_with(&operators)?;
     let images = Images::provide(&[Image::Ray, Image::Spark], &|line| eprintln!("    {line}"))?;
@@ -85,10 +113,7 @@ pub fn in_pods(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     federation.start_coordinator(1)?;
     federation.start_agent(0)?;
     federation.until_cluster(CLUSTERS[0], "Ready")?;
-    let scene = Scenario { test_env, federation: &federation, in_pods: true };
-    scene.stops_are_described()?;
-    scene.resumes("loop", |name, command| scene.batch(name, LOOP, command))?;
-    scene.frameworks()?;
+    test(&Scenario { test_env, federation: &federation, in_pods: true })?;
     federation.stop()?;
     plane.end()?;
     Ok(TestResult::Passed)
@@ -210,12 +235,15 @@ impl Scenario<'_> {
         Ok(())
     }
 
-    fn frameworks(&self) -> anyhow::Result<()> {
+    fn ray_saves(&self) -> anyhow::Result<()> {
         self.resumes("train", |name, command| self.ray(name, RAY, command))?;
         self.ray("actor", RAY_ACTOR, "python3 job.py")?;
-        self.saves_when_cancelled("actor", &["the driver was told", "the worker has saved"])?;
+        self.saves_when_cancelled("actor", &["the driver was told", "the worker has saved"])
+    }
+
+    fn spark_saves(&self) -> anyhow::Result<()> {
         self.spark("spark", SPARK_DRIVER)?;
-        self.saves_when_cancelled("spark", &["the driver has saved 45"])
+        self.saves_when_cancelled("spark", &["the driver and the worker have saved"])
     }
 
     fn saves_when_cancelled(&self, name: &str, lines: &[&str]) -> anyhow::Result<()> {

@@ -49,11 +49,18 @@ pub(super) fn is_terminating(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_some()
 }
 
-/// Returns whether a container of a deleted pod ended by SIGKILL, and not for lack of memory.
+/// Returns whether a container of a deleted pod ended by SIGKILL, and not for lack of memory, or outlasted its grace
+/// period. Then the kubelet signals its first process, such as Spark's JVM, whose orderly exit kills the others.
 pub(super) fn was_killed(pod: &Pod) -> bool {
+    // The kubelet's own, final deletion has no grace period, and moves the timestamp.
+    let deadline =
+        pod.metadata.deletion_timestamp.as_ref().filter(|_| pod.metadata.deletion_grace_period_seconds > Some(0));
     let mut ends = containers(pod).filter_map(|container| container.state.as_ref()?.terminated.as_ref());
     is_terminating(pod)
-        && ends.any(|end| end.exit_code == 128 + libc::SIGKILL && end.reason.as_deref() == Some("Error"))
+        && ends.any(|end| {
+            (end.exit_code == 128 + libc::SIGKILL && end.reason.as_deref() == Some("Error"))
+                || deadline.is_some_and(|deadline| end.finished_at.as_ref() >= Some(deadline))
+        })
 }
 
 /// Returns whether all containers run or have succeeded: a member that finishes quickly is not

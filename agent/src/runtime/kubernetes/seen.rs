@@ -100,8 +100,8 @@ struct AttemptEntry {
     departed: Vec<DepartedPod>,
     /// The number of pods that disappeared after they had ended.
     ended: usize,
-    /// The UIDs of those that were killed at the end of their grace period.
-    killed: Vec<String>,
+    /// The UIDs of the pods that were killed at the end of their grace period.
+    killed: BTreeSet<String>,
     changed: watch::Sender<u64>,
 }
 
@@ -174,7 +174,7 @@ impl ObservedObjects {
 
     /// Returns true if one of the pods with these UIDs was killed at the end of its grace period.
     pub(super) fn was_any_killed(&self, attempt: AttemptId, uids: &BTreeSet<String>) -> bool {
-        self.lock().get(&attempt).is_some_and(|entry| entry.killed.iter().any(|uid| uids.contains(uid)))
+        self.lock().get(&attempt).is_some_and(|entry| !entry.killed.is_disjoint(uids))
     }
 
     /// Forgets departed pods that have certainly ended.
@@ -220,6 +220,7 @@ impl ObservedObjects {
             ObservedObject::Pod(pod) => {
                 let name = pod.metadata.name.clone().unwrap_or_default();
                 let uid = pod.metadata.uid.clone();
+                entry.killed.extend(uid.clone().filter(|_| was_killed(&pod)));
                 let before = entry.objects.pods.insert(name, *pod);
                 entry.depart(before.filter(|before| before.metadata.uid != uid).as_ref());
             }
@@ -358,5 +359,23 @@ mod tests {
         assert_eq!(seen.departed(attempt).len(), 2);
         seen.forget(attempt);
         assert_eq!(seen.departed(attempt), []);
+    }
+
+    #[test]
+    fn a_pod_that_outlasts_its_grace_period_was_killed_whatever_its_exit_code() {
+        let attempt: AttemptId = "00000000-0000-0000-0000-000000000001-1".parse().unwrap();
+        let was_killed = |finished: &str| {
+            let seen = ObservedObjects::default();
+            for (deleted, grace) in [("2026-01-01T00:02:00Z", 120), ("2026-01-01T00:00:00Z", 0)] {
+                let end = json!({"terminated": {"exitCode": 143, "finishedAt": finished}});
+                let pod = json!({
+                    "metadata": {"name": "p", "uid": "u", "deletionTimestamp": deleted, "deletionGracePeriodSeconds": grace},
+                    "status": {"containerStatuses": [{"name": "c", "state": end}]},
+                });
+                seen.put(attempt, ObservedObject::Pod(Box::new(trimmed(serde_json::from_value(pod).unwrap()))));
+            }
+            seen.was_any_killed(attempt, &["u".to_owned()].into())
+        };
+        assert!(was_killed("2026-01-01T00:02:01Z") && !was_killed("2026-01-01T00:01:30Z"));
     }
 }

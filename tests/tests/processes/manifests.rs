@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 use testbed::{Binaries, ControlPlane, FakeNodes, Image, Images, NodeSettings, Settings, Tool, node};
 
@@ -59,6 +59,7 @@ pub fn missing_objects(test_env: &TestEnvironment) -> anyhow::Result<TestResult>
     scene.south.run(&["create", "secret", "generic", "key", "--from-literal=key=42"])?;
     let with = |name: &str, fields: Value, volumes: Value| {
         let mut container = json!({"name": "main", "image": Image::Batch.reference(), "imagePullPolicy": "Never"});
+        container["command"] = json!(["true"]);
         container["resources"] = json!({"requests": {"cpu": "100m", "memory": "64Mi"}});
         container
             .as_object_mut()
@@ -67,6 +68,11 @@ pub fn missing_objects(test_env: &TestEnvironment) -> anyhow::Result<TestResult>
         let job = job(name, "1s", json!({"containers": [container], "volumes": volumes}));
         placed(&job, &json!({"clusters": {"prefer": [CLUSTERS[0]]}}))
     };
+    // A real node needs a moment before it takes pods, and until then the other cluster would come first.
+    let mut first = with("first", json!({}), json!([]));
+    first["spec"]["placement"] = json!({"clusters": {"require": [CLUSTERS[0]]}});
+    scene.submit(&[first])?;
+    scene.ends("first", "Succeeded", &CLUSTERS[..1], TIMEOUT)?;
     let mounted = json!({"volumeMounts": [{"name": "v", "mountPath": "/v"}]});
     scene.submit(&[
         with("variable", json!({"envFrom": [{"secretRef": {"name": "key"}}]}), json!([])),
@@ -154,7 +160,9 @@ impl<'a> Scenario<'a> {
     fn ends(&self, name: &str, wanted: &str, clusters: &[&str], within: Duration) -> anyhow::Result<String> {
         let ended = wait_for(&format!("the end of {name}"), within, || {
             Ok(Some(self.api.workload(name)?).filter(|workload| is_terminal(&phase(workload))))
-        })?;
+        });
+        let ended =
+            ended.with_context(|| self.tidewater(&["describe", name]).map(|page| page.out).unwrap_or_default())?;
         ensure!(phase(&ended) == wanted && clusters_of(&ended) == clusters, "{:#}", ended["status"]);
         Ok(ended["status"].to_string())
     }

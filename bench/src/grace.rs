@@ -75,36 +75,44 @@ impl Run<'_> {
             }
             self.create(WORKLOADS, "Workload", name, spec).await?;
         }
-        try_join_all(names.iter().map(|name| self.step(name, 1, "finished step "))).await?;
+        try_join_all(names.iter().map(|name| self.step(name, &[1], "finished step "))).await?;
         let urgent = json!({"pool": pool, "priority": 1, "batch": batch("true", &cpu)});
         self.create(WORKLOADS, "Workload", &format!("{pool}-urgent"), urgent).await?;
         try_join_all(names.iter().map(|name| self.measure(name))).await
     }
 
     async fn measure(&self, name: &str) -> Result<Preempted> {
-        let resumed = self.step(name, 2, "starting after step ").await?;
-        let stopped = self.step(name, 1, "finished step ").await?;
+        // The second attempt may be preempted again before it prints anything.
+        let resumed = self.step(name, &[2, 3], "starting after step ").await?;
+        let stopped = self.step(name, &[1], "finished step ").await?;
         let cancelled = self.client.post(self.url(&format!("{WORKLOADS}/{name}/cancel?now=true"))).send().await?;
         let workload: Value = serde_json::from_str(&cancelled.error_for_status()?.text().await?)?;
         let attempt = &workload["status"]["attempts"][0];
+        let later = workload["status"]["attempts"].as_array().into_iter().flatten().skip(1);
+        let is_killed_later =
+            later.filter(|later| later["stop"]["gracePeriod"] != "0s").any(|later| later["stop"]["killed"] == true);
         let time = |at: &Value| anyhow::Ok(humantime::parse_rfc3339(at.as_str().context("the stop has no time")?)?);
         Ok(Preempted {
             lost_s: stopped.saturating_sub(resumed) as f64 * STEP_S,
             stop_s: time(&attempt["endedAt"])?.duration_since(time(&attempt["stop"]["requestedAt"])?)?.as_secs_f64(),
-            was_killed: attempt["stop"]["killed"] != false,
+            was_killed: attempt["stop"]["killed"] != false || is_killed_later,
         })
     }
 
-    /// Waits for a text in the log of an attempt, and returns the number after its last occurrence.
-    async fn step(&self, name: &str, attempt: u32, text: &str) -> Result<u64> {
-        let (began, path) = (Instant::now(), format!("/logs/default/{name}?attempt={attempt}"));
+    /// Waits for a text in the log of one of these attempts, and returns the number after its last occurrence.
+    async fn step(&self, name: &str, attempts: &[u32], text: &str) -> Result<u64> {
+        let began = Instant::now();
         loop {
-            let log = self.federation.get(self.federation.replicas[0].http, &path).await.unwrap_or_default();
-            let digits = log.rsplit_once(text).and_then(|(_, rest)| rest.split(|c: char| !c.is_ascii_digit()).next());
-            if let Some(number) = digits.and_then(|digits| digits.parse().ok()) {
-                return Ok(number);
+            for attempt in attempts {
+                let path = format!("/logs/default/{name}?attempt={attempt}");
+                let log = self.federation.get(self.federation.replicas[0].http, &path).await.unwrap_or_default();
+                let digits =
+                    log.rsplit_once(text).and_then(|(_, rest)| rest.split(|c: char| !c.is_ascii_digit()).next());
+                if let Some(number) = digits.and_then(|digits| digits.parse().ok()) {
+                    return Ok(number);
+                }
+                ensure!(began.elapsed() < PATIENCE, "attempt {attempt} of {name} has not printed {text:?}: {log}");
             }
-            ensure!(began.elapsed() < PATIENCE, "attempt {attempt} of {name} has not printed {text:?}: {log}");
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
     }

@@ -19,7 +19,7 @@ use super::objects::WorkloadCopy;
 use super::paging::{Page, Remainder};
 use super::params::Params;
 use super::watch::{self, WatchStart, WorkloadFilter};
-use super::workloads::key;
+use super::workloads::parse_key;
 use coordinator::handle::Consistency;
 
 /// The number of workloads that one read copies for a page.
@@ -116,7 +116,7 @@ async fn read_page(
     consistency: Consistency,
 ) -> Result<List<WorkloadObject>, ApiError> {
     page.check_reached(api).await?;
-    let mut after = page.parse_after(read_key)?;
+    let mut after = page.parse_after(parse_key)?;
     let (mut items, mut first_version, mut count) = (Vec::new(), None, 0);
     // The next batch is read while the previous one is converted.
     let mut converting: Option<JoinHandle<Result<Vec<WorkloadObject>, ApiError>>> = None;
@@ -174,10 +174,4 @@ async fn read_batch(
         }
     })
     .await
-}
-
-/// Parses a key in the form `namespace/name`.
-fn read_key(text: &str) -> Option<WorkloadKey> {
-    let (namespace, name) = text.split_once('/')?;
-    key((namespace.to_owned(), name.to_owned())).ok()
 }

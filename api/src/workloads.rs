@@ -12,6 +12,7 @@ use engine::level::Level;
 use engine::plan;
 use engine::state::WorkloadRecord;
 use manifest::Entry;
+use protocol::access::{MAX_SUBJECT, is_subject_name};
 use protocol::api::{Status, WorkloadObject};
 use protocol::ids::{Namespace, Uid, WorkloadKey, WorkloadName};
 use protocol::workload::WorkloadSpec;
@@ -36,8 +37,6 @@ const FIRST_RETRY_DELAY: Duration = Duration::from_millis(5);
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The most characters of a warning in a header. Warnings quote manifests, and clients limit headers.
 const MAX_WARNING_LENGTH: usize = 2048;
-/// The longest name of a user, in bytes.
-const MAX_USER: usize = 256;
 
 /// Parses the namespace and name in a path.
 ///
@@ -45,6 +44,12 @@ const MAX_USER: usize = 256;
 /// [`ApiError::Malformed`] if either is invalid.
 pub fn key(path: (String, String)) -> Result<WorkloadKey, ApiError> {
     Ok(WorkloadKey { namespace: Namespace::new(path.0)?, name: WorkloadName::new(path.1)? })
+}
+
+/// Parses a key in the form `namespace/name`.
+pub fn parse_key(text: &str) -> Option<WorkloadKey> {
+    let (namespace, name) = text.split_once('/')?;
+    key((namespace.to_owned(), name.to_owned())).ok()
 }
 
 /// Returns the error for a workload that does not exist.
@@ -210,8 +215,8 @@ pub async fn cancel(
 ) -> Result<Json<WorkloadObject>, ApiError> {
     let (key, is_immediate) = (key(path)?, params.switch("now")?);
     let user = params.text("user").unwrap_or_default().to_owned();
-    if user.len() > MAX_USER || user.chars().any(char::is_control) {
-        return Err(ApiError::Malformed(format!("parameter user: write one line of at most {MAX_USER} bytes")));
+    if !user.is_empty() && !is_subject_name(&user) {
+        return Err(ApiError::Malformed(format!("parameter user: write one line of at most {MAX_SUBJECT} bytes")));
     }
     // The user's name is not worth an error while an upgrade is unfinished.
     let command = match is_immediate || api.read(Consistency::Stale, |view| view.state.level >= Level(4)).await? {

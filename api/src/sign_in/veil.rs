@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::Session;
 use crate::objects::gang_resources;
+use crate::workloads::parse_key;
 
 /// The hidden names, each with the size and pool of its workload if that still exists.
 #[derive(Debug, Default)]
@@ -37,7 +38,7 @@ impl Veil {
         let bypassed = workload.attempts.iter().flat_map(|attempt| &attempt.decision.bypassed);
         let names = preemptors.chain(stops).chain(decisions).chain(bypassed.map(|holder| holder.workload.to_string()));
         let hide = |name: String| {
-            let key = parse(&name).filter(|key| *key != workload.key)?;
+            let key = parse_key(&name).filter(|key| *key != workload.key)?;
             let is_seen =
                 session.sees_in(&state.pools, &key.namespace, state.find(&key).and_then(|record| record.pool()));
             let describe = |other: &Workload| (gang_resources(&other.spec).to_string(), other.pool.to_string());
@@ -50,7 +51,8 @@ impl Veil {
     /// otherwise its owner could try out names.
     pub fn for_text(session: &Session, state: &State, workload: &Workload, text: &str) -> Self {
         let own = format!("{:?} {:?}", workload.spec, workload.timeline);
-        let is_other = |word: &&str| parse(word).is_some_and(|key| state.find(&key).is_some()) && !own.contains(*word);
+        let is_other =
+            |word: &&str| parse_key(word).is_some_and(|key| state.find(&key).is_some()) && !own.contains(*word);
         Self::of(session, state, workload, words(text).filter(is_other).map(str::to_owned))
     }
 
@@ -116,9 +118,4 @@ fn ahead(candidates: &[Candidate]) -> impl Iterator<Item = &String> {
 fn words(text: &str) -> impl Iterator<Item = &str> {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && !"./-".contains(c));
     words.map(|word| word.trim_end_matches('.')).filter(|word| word.contains('/'))
-}
-
-fn parse(name: &str) -> Option<WorkloadKey> {
-    let (namespace, name) = name.split_once('/')?;
-    crate::workloads::key((namespace.to_owned(), name.to_owned())).ok()
 }

@@ -77,8 +77,7 @@ impl Session {
     /// # Errors
     /// One of them has ended.
     pub fn check(&self, state: &State) -> Result<(), ApiError> {
-        let current = || state.access.tokens.get(&self.caller.user.name).map(|token| &token.hash);
-        if self.caller.token.as_ref().is_some_and(|hash| current() != Some(hash)) {
+        if state.access.is_revoked(&self.caller) {
             return Err(ApiError::Unauthenticated("the token was revoked".into()));
         }
         if state.access.version > self.version && !state.access.rights(&self.caller).include(&self.rights) {

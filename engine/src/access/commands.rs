@@ -11,9 +11,7 @@ use crate::state::State;
 impl State {
     /// Checks that a caller may send a command. The workloads of submissions are checked one by one later.
     pub(crate) fn authorize(&self, caller: &Caller, rights: &Rights, command: &Command) -> Result<(), Refusal> {
-        if let Some(hash) = &caller.token
-            && self.access.tokens.get(&caller.user.name).is_none_or(|token| token.hash != *hash)
-        {
+        if self.access.is_revoked(caller) {
             return Err(Refusal::Forbidden { why: format!("token {} was revoked", caller.user.name) });
         }
         let of_all = |action: &str, role: Role| rights.check(action, role, Target::Everything, &self.pools);

@@ -39,6 +39,12 @@ impl Access {
             |user: &Principal| self.bindings_of(user).filter_map(|name| self.bindings.get(name).cloned()).collect();
         Rights(caller.principals().map(|principal| (principal.clone(), bindings(principal))).collect())
     }
+
+    /// Returns true if the caller uses a token that was removed or replaced.
+    pub fn is_revoked(&self, caller: &Caller) -> bool {
+        let current = self.tokens.get(&caller.user.name).map(|token| &token.hash);
+        caller.token.as_ref().is_some_and(|hash| current != Some(hash))
+    }
 }
 
 impl Rights {

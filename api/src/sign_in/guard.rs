@@ -103,18 +103,17 @@ impl Gate {
                 )
             })?;
         }
+        let mut rights = snapshot.state.access.rights(&credential.caller);
         if let Some((route, namespace)) = route {
             let namespace = namespace.map(Namespace::new).transpose()?;
-            let check = |Snapshot { state, .. }: &Snapshot| {
-                authorize(route, namespace.as_ref(), &state.access.rights(&credential.caller), &state.pools)
-            };
-            if let Err(refusal) = check(&snapshot) {
+            if let Err(refusal) = authorize(route, namespace.as_ref(), &rights, &snapshot.state.pools) {
                 // The binding may just have been created through another replica.
                 snapshot = self.confirmed(api).await.map_err(|_| refusal)?;
-                check(&snapshot)?;
+                rights = snapshot.state.access.rights(&credential.caller);
+                authorize(route, namespace.as_ref(), &rights, &snapshot.state.pools)?;
             }
         }
-        let session = Session::new(self, credential, &snapshot, permit);
+        let session = Session::new(self, credential, rights, &snapshot, permit);
         session.check(&snapshot.state)?;
         Ok(Some(Arc::new(session)))
     }

@@ -35,9 +35,15 @@ pub struct Session {
 }
 
 impl Session {
-    pub(super) fn new(gate: &Arc<Gate>, credential: Credential, snapshot: &Snapshot, permit: Permit) -> Self {
+    /// Starts a session. `rights` are those of the credential in this snapshot.
+    pub(super) fn new(
+        gate: &Arc<Gate>,
+        credential: Credential,
+        rights: Rights,
+        snapshot: &Snapshot,
+        permit: Permit,
+    ) -> Self {
         let (Credential { caller, expires, id_token }, state) = (credential, &snapshot.state);
-        let rights = state.access.rights(&caller);
         Self {
             sees_all: rights.allow(Role::Viewer, Target::Everything, &state.pools),
             caller: Arc::new(caller),

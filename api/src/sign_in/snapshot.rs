@@ -62,15 +62,17 @@ impl Snapshots {
         self.copy(api, Consistency::Linearizable).await
     }
 
-    /// Keeps the copy up to date.
+    /// Keeps the copy up to date, forever. While reads fail, the last copy stays and ages.
     pub async fn follow(&self, api: &Api) {
         let copy = async {
-            while self.copy(api, Consistency::Stale).await.is_ok() || !api.settings().stopping.is_cancelled() {
+            loop {
+                let _ = self.copy(api, Consistency::Stale).await;
                 tokio::time::sleep(INTERVAL).await;
             }
         };
         let confirm = async {
-            while self.confirm(api).await.is_ok() || !api.settings().stopping.is_cancelled() {
+            loop {
+                let _ = self.confirm(api).await;
                 tokio::time::sleep(CONFIRM_INTERVAL).await;
             }
         };

@@ -2,7 +2,7 @@
 //! listens on loopback only.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use axum::extract::{Query, State};
 use axum::http::{StatusCode, Uri};
@@ -15,6 +15,7 @@ use ring::rand::SystemRandom;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde_json::{Value, json};
 
+use crate::lock;
 use crate::oauth::DEVICE_GRANT;
 use crate::secret::{encode, hash, random};
 
@@ -59,7 +60,7 @@ impl DevIssuer {
 
     /// Replaces its key.
     pub fn rotate_key(&self) {
-        *self.key() = new_key();
+        *lock(&self.key) = new_key();
     }
 
     /// Returns the claims of a new ID token.
@@ -71,20 +72,12 @@ impl DevIssuer {
     /// Signs a token.
     pub fn sign(&self, claims: &Value) -> String {
         let signed = format!("{}.{}", encode(r#"{"alg":"EdDSA","typ":"JWT"}"#), encode(claims.to_string()));
-        format!("{signed}.{}", encode(self.key().sign(signed.as_bytes())))
-    }
-
-    fn key(&self) -> MutexGuard<'_, Ed25519KeyPair> {
-        self.key.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn grants(&self) -> MutexGuard<'_, HashMap<String, Fields>> {
-        self.grants.lock().unwrap_or_else(PoisonError::into_inner)
+        format!("{signed}.{}", encode(lock(&self.key).sign(signed.as_bytes())))
     }
 
     fn grant(&self, fields: Fields) -> String {
         let code = random();
-        self.grants().insert(code.clone(), fields);
+        lock(&self.grants).insert(code.clone(), fields);
         code
     }
 }
@@ -99,7 +92,7 @@ async fn configuration(State(issuer): State<Arc<DevIssuer>>) -> Json<Value> {
 }
 
 async fn keys(State(issuer): State<Arc<DevIssuer>>) -> Json<Value> {
-    Json(json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "x": encode(issuer.key().public_key())}]}))
+    Json(json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "x": encode(lock(&issuer.key).public_key())}]}))
 }
 
 /// Lets the visitor choose a user, and then completes the sign-in of a browser or a device.
@@ -113,7 +106,7 @@ async fn authorize(State(issuer): State<Arc<DevIssuer>>, uri: Uri, Query(fields)
         return Html(page.into_string()).into_response();
     };
     if let Some(user_code) = fields.get("user_code") {
-        let mut grants = issuer.grants();
+        let mut grants = lock(&issuer.grants);
         let Some(grant) = grants.values_mut().find(|grant| grant.get("user_code") == Some(user_code)) else {
             return refuse("invalid_request");
         };
@@ -145,9 +138,9 @@ async fn token(State(issuer): State<Arc<DevIssuer>>, body: String) -> Response {
         DEVICE_GRANT => "device_code",
         _ => "refresh_token",
     });
-    let Some(grant) = issuer.grants().get(code).cloned() else { return refuse("invalid_grant") };
+    let Some(grant) = lock(&issuer.grants).get(code).cloned() else { return refuse("invalid_grant") };
     let Some(user) = grant.get("user") else { return refuse("authorization_pending") };
-    issuer.grants().remove(code);
+    lock(&issuer.grants).remove(code);
     let is_proved = grant.get("code_challenge").is_none_or(|challenge| *challenge == hash(field("code_verifier")));
     let Some((_, group)) = USERS.into_iter().find(|(name, _)| name == user && is_proved) else {
         return refuse("invalid_grant");

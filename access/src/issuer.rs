@@ -2,7 +2,7 @@
 //! unavailable keeps its last keys.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use protocol::access::{MAX_LISTED, Principal, is_subject_name};
@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use crate::config::IssuerConfig;
 use crate::jwt::{Jwt, Key};
 use crate::oauth::{Provider, SignInClient};
-use crate::{AccessError, Verified};
+use crate::{AccessError, Verified, lock};
 
 /// The time between two fetches of the keys.
 const REFRESH: Duration = Duration::from_secs(300);
@@ -59,10 +59,6 @@ pub struct Issuer {
 
 /// All issuers.
 pub struct Issuers(pub Vec<Issuer>);
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 impl Issuers {
     /// Prepares the issuers, without contacting them.

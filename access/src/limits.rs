@@ -1,10 +1,11 @@
 //! The limits of each user on one replica: token buckets for requests and bytes, and a count of open requests.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use crate::config::Limits;
+use crate::lock;
 
 /// The seconds' worth of requests and bytes that may come at once.
 const BURST_S: f64 = 10.0;
@@ -65,7 +66,7 @@ impl Limiter {
     /// The account has reached a limit.
     pub fn admit(self: &Arc<Self>, account: &str, now: Instant) -> Result<Permit, Exceeded> {
         let Limits { requests_per_second, bytes_per_second, connections, .. } = self.limits;
-        let mut accounts = self.lock();
+        let mut accounts = lock(&self.accounts);
         accounts.sweep(now);
         let new = || Usage { at: now, requests_s: 0.0, bytes_s: 0.0, open: 0 };
         let usage = accounts.by_name.entry(account.to_owned()).or_insert_with(new);
@@ -88,10 +89,6 @@ impl Limiter {
         usage.open += 1;
         Ok(Permit { limiter: self.clone(), account: account.to_owned() })
     }
-
-    fn lock(&self) -> MutexGuard<'_, Accounts> {
-        self.accounts.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Accounts {
@@ -110,7 +107,7 @@ impl Permit {
     /// Counts bytes of the request or its response. They delay the account's next requests.
     pub fn count(&self, bytes: u64) {
         let per_second = self.limiter.limits.bytes_per_second.0 as f64 * 1_048_576.0;
-        if let Some(usage) = self.limiter.lock().by_name.get_mut(&self.account) {
+        if let Some(usage) = lock(&self.limiter.accounts).by_name.get_mut(&self.account) {
             usage.advance(Instant::now().max(usage.at));
             usage.bytes_s += bytes as f64 / per_second;
         }
@@ -119,7 +116,7 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        if let Some(usage) = self.limiter.lock().by_name.get_mut(&self.account) {
+        if let Some(usage) = lock(&self.limiter.accounts).by_name.get_mut(&self.account) {
             usage.open -= 1;
         }
     }

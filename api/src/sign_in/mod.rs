@@ -13,14 +13,14 @@ pub(crate) mod web;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
-use access::AccessError;
 use access::audit::AuditLog;
 use access::config::Config;
 use access::issuer::Issuers;
 use access::limits::Limiter;
 use access::tls::ServerTls;
+use access::{AccessError, lock};
 use futures_util::future::{OptionFuture, join_all};
 
 use self::snapshot::Snapshots;
@@ -127,8 +127,4 @@ impl Api {
 
 fn disabled() -> ApiError {
     ApiError::NotFound("sign-in is not enabled here, so everybody may do everything: see docs/access.md".into())
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

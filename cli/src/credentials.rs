@@ -92,9 +92,9 @@ impl LoginFile {
         Some(Self(folder.join(format!("tidewater/logins/{}.json", secret::hash(url)))))
     }
 
-    /// Returns true if somebody has signed in.
-    pub fn exists(&self) -> bool {
-        self.0.exists()
+    /// Returns the file for a server if somebody has signed in to it.
+    pub fn existing(server: &str) -> Option<Self> {
+        Self::of(server).filter(|file| file.0.exists())
     }
 
     /// Reads the login.

@@ -22,8 +22,7 @@ pub const PATIENCE_TO_CHANGE: Duration = Duration::from_secs(20);
 /// `--retry-for` is given.
 pub fn connect(global: &Global, patience: Duration) -> anyhow::Result<Client> {
     let mut context = find(global)?;
-    let own =
-        given_token(global).or_else(|| LoginFile::of(&context.server).filter(LoginFile::exists).map(Bearer::Login));
+    let own = given_token(global).or_else(|| LoginFile::existing(&context.server).map(Bearer::Login));
     if let Some(bearer) = own {
         (context.bearer, context.identity) = (bearer, None);
     }

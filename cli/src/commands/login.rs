@@ -130,7 +130,7 @@ async fn in_browser(flows: &Flows<'_>, port: u16) -> anyhow::Result<Tokens> {
 /// Runs `tidewater logout`.
 pub async fn logout(global: &Global, out: &Out) -> anyhow::Result<()> {
     let context = find(global)?;
-    let Some(file) = LoginFile::of(&context.server).filter(LoginFile::exists) else {
+    let Some(file) = LoginFile::existing(&context.server) else {
         return out.print("you were not signed in\n");
     };
     let login = file.read();
@@ -162,7 +162,7 @@ pub async fn credential(global: &Global, out: &Out) -> anyhow::Result<()> {
         (None, server) => {
             let server =
                 server.map_or_else(|| find(global).map(|context| context.server), |server| Ok(server.to_owned()))?;
-            LoginFile::of(&server).filter(LoginFile::exists).map(Bearer::Login).unwrap_or_default()
+            LoginFile::existing(&server).map(Bearer::Login).unwrap_or_default()
         }
     };
     let Some(token) = bearer.token().await? else { bail!("you are not signed in: run `tidewater login`") };

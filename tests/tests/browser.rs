@@ -11,7 +11,6 @@
 mod api_core;
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 use api::Settings;
@@ -31,9 +30,8 @@ use protocol::errors::FailureClass;
 use protocol::ids::{ClusterName, CommandNumber, NodeName, Uid};
 use protocol::resources::Resources;
 use protocol::sku::Sku;
+use tests::chromium::{self, CHROMIUM};
 use tokio::sync::watch;
-
-const CHROMIUM: &str = "/usr/bin/chromium";
 
 fn main() {
     let arguments = Arguments::from_args();
@@ -68,27 +66,14 @@ impl Browser {
         Self { profile: tempfile::tempdir().unwrap() }
     }
 
-    fn run(&self, more: &[String]) -> Output {
-        let profile = format!("--user-data-dir={}", self.profile.path().display());
-        let output = Command::new(CHROMIUM)
-            .args(["--headless", "--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run"])
-            .args(["--disable-background-networking", "--disable-component-update", "--disable-sync"])
-            .args(["--disable-dev-shm-usage", "--hide-scrollbars", &profile])
-            .args(more)
-            .output()
-            .unwrap();
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        output
-    }
-
     /// Returns the page's elements after it has loaded.
     fn dom(&self, url: &str) -> String {
-        String::from_utf8(self.run(&["--dump-dom".into(), url.into()]).stdout).unwrap()
+        chromium::run(self.profile.path(), &["--dump-dom", url]).unwrap()
     }
 
     fn picture(&self, url: &str, path: &Path, size: (u32, u32)) {
         let size = format!("--window-size={},{}", size.0, size.1);
-        self.run(&[size, format!("--screenshot={}", path.display()), url.into()]);
+        chromium::run(self.profile.path(), &[size, format!("--screenshot={}", path.display()), url.into()]).unwrap();
         assert!(path.metadata().unwrap().len() > 10_000, "a picture of something is larger");
     }
 }

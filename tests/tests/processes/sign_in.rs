@@ -6,14 +6,13 @@ use std::process::Command;
 
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
+use tests::chromium::{self, CHROMIUM};
 
 use super::environment::{MARK, TIMEOUT, TestEnvironment, wait_for};
 use super::federation::free_port;
 use super::planes::runtime;
 use super::program::{CommandResult, Program};
 use crate::TestResult;
-
-const CHROMIUM: &str = "/usr/bin/chromium";
 
 /// A user of the CLI, with a home of their own.
 pub struct User<'a> {
@@ -141,17 +140,10 @@ pub fn in_a_browser(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
         admin.run(&format!("submit -n {team} --name job-of-{team} --env {MARK}={} -- true", test_env.mark()), 0)?;
     }
     let open = |url: &str| {
-        let mut chromium = Command::new(CHROMIUM);
-        chromium.args(["--headless", "--no-sandbox", "--disable-gpu", "--no-first-run", "--disable-dev-shm-usage"]);
-        chromium.args([
-            "--disable-background-networking",
-            "--disable-component-update",
-            "--disable-sync",
-            "--password-store=basic",
-        ]);
-        chromium.arg(format!("--user-data-dir={}", test_env.path("profile").display()));
-        chromium.args(["--ignore-certificate-errors", "--dump-dom", url]);
-        anyhow::Ok(String::from_utf8(chromium.output()?.stdout)?)
+        chromium::run(
+            &test_env.path("profile"),
+            &["--password-store=basic", "--ignore-certificate-errors", "--dump-dom", url],
+        )
     };
     let link = |page: String, with: &str| {
         let found = page.split("href=\"").filter_map(|rest| rest.split('"').next()).find(|link| link.contains(with));

@@ -151,7 +151,7 @@ impl Issuer {
         let mut known = lock(&self.keys);
         if known.as_deref() != Some(&keys) {
             *known = Some(Arc::new(keys));
-            // Tokens of a withdrawn key are no longer valid.
+            // The cache may hold tokens whose key is not in this set.
             lock(&self.verified).clear();
         }
         Ok(())

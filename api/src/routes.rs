@@ -15,7 +15,7 @@ use crate::{
     listing, logs, metrics, pages, restored, revocations, upgrade, workloads,
 };
 
-/// What a caller needs before a handler runs. Reads then leave out the workloads that the caller may not
+/// The requirement for running a handler. Reads then leave out the workloads that the caller may not
 /// see, and the engine checks each change against its object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Needs {
@@ -38,11 +38,11 @@ pub struct Route {
     pub method: Method,
     /// Its path, with placeholders in braces.
     pub path: String,
-    /// What it does, as `auth can-i` and the audit log call it.
+    /// The name of its action in `auth can-i` and the audit log.
     pub verb: &'static str,
     /// The kind of its object.
     pub kind: &'static str,
-    /// What it needs.
+    /// The credential or role that it requires.
     pub needs: Needs,
 }
 

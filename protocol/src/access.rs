@@ -94,7 +94,7 @@ impl Principal {
 pub struct BindingSpec {
     /// The role.
     pub role: Role,
-    /// Those who get it.
+    /// The users and groups that get the role.
     pub subjects: Vec<Subject>,
     /// The namespaces; `None` matches all.
     #[serde(default, skip_serializing_if = "Option::is_none")]

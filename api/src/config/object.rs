@@ -27,9 +27,9 @@ pub trait ConfigObject: Serialize + DeserializeOwned + Send + Sync + 'static {
     const KIND: &'static str;
     /// The last part of the path of all objects of this kind, such as `resourcepools`.
     const PATH: &'static str;
-    /// What those need who read them.
+    /// The requirement for reading these objects.
     const READERS: Needs = Needs::Somewhere(Role::Viewer);
-    /// What those need who change them, before the engine checks the object.
+    /// The requirement for changing them. The engine then checks the object itself.
     const WRITERS: Needs;
     /// The type of the objects' names.
     type Name: ConfigName;

@@ -26,7 +26,7 @@ const MAX_TEXT: usize = 512;
 /// The status of a request whose client left before the response, as nginx calls it.
 const CLIENT_LEFT: u16 = 499;
 
-/// What handlers know about a request, beyond its path.
+/// Details that a handler adds to the audit events of its request.
 #[derive(Default)]
 pub(super) struct Notes {
     /// Its objects, each with a status if that is not the response's.

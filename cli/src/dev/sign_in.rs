@@ -11,7 +11,7 @@ use access::dev_issuer::{CLIENT_ID, DevIssuer};
 use api::sign_in::Gate;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// What the replicas of an embedded federation share.
+/// The CA, audit log and issuer that the replicas of an embedded federation share.
 pub struct SignIn {
     ca: UserCa,
     audit: AuditLog,

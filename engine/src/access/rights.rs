@@ -14,7 +14,7 @@ use crate::state::pools::Pools;
 /// The object of an action.
 #[derive(Debug, Clone, Copy)]
 pub enum Target<'a> {
-    /// What all tenants share, such as capacity: any binding matches.
+    /// Data that all tenants share, such as capacity. Any binding matches.
     Shared,
     /// The whole federation.
     Everything,

@@ -139,8 +139,8 @@ struct Process {
     title: String,
     is_shell: bool,
     handles_sigterm: bool,
-    /// True if a shell does not wait for it: shells let such children ignore SIGQUIT.
-    is_in_background: bool,
+    /// True if it ignores both SIGINT and SIGQUIT.
+    ignores_keyboard: bool,
 }
 
 impl Process {
@@ -157,7 +157,7 @@ impl Process {
             title: String::from_utf8_lossy(&title).into_owned(),
             is_shell: program.file_name().is_some_and(|name| SHELLS.iter().any(|shell| name == *shell)),
             handles_sigterm: has(31, libc::SIGTERM)?,
-            is_in_background: has(30, libc::SIGQUIT)?,
+            ignores_keyboard: has(30, libc::SIGINT)? && has(30, libc::SIGQUIT)?,
         };
         (!matches!(*fields.first()?, "Z" | "X")).then_some(process)
     }
@@ -196,7 +196,9 @@ impl Tree {
 
     /// Returns a shell with the commands for which it waits before it runs its trap.
     fn with_foreground(&self, pid: i32) -> Vec<i32> {
-        let awaited = self.children(pid).filter(|child| !self.0[child].is_in_background);
+        // A shell makes its background commands ignore the keyboard. That means nothing if they have inherited it.
+        let is_inherited = self.0[&pid].ignores_keyboard;
+        let awaited = self.children(pid).filter(|child| is_inherited || !self.0[child].ignores_keyboard);
         std::iter::once(pid).chain(awaited.flat_map(|child| self.with_foreground(child))).collect()
     }
 

@@ -10,7 +10,7 @@ look() {
   read -r title <"/proc/$1/cmdline"
   for s in sh bash zsh; do [ "/proc/$1/exe" -ef /bin/$s ] && shell=1; done
   set -- ${stat##*) }
-  parent=$2 background=$((${31} & 4))
+  parent=$2 ignored=$((${31} & 6))
   [ $((${32} & 16384)) = 0 ] || handles=1
   case $title in @IDLE@) return 1 ;; esac
   [ "$1" != Z ]
@@ -55,11 +55,14 @@ handlers() {
   fi
 }
 
-# Adds a process and its descendants, or only those for which shells wait.
+# Adds a process and its descendants, or only those for which shells wait. Background commands ignore
+# SIGINT and SIGQUIT (6), and their shell does not.
 add() {
   to="$to $1"
+  look "$1"
+  [ "$ignored" != 6 ] || set -- "$1"
   children "$1"
-  for kid in $kids; do look "$kid" && { [ ! "$2" ] || [ "$background" = 0 ]; } && add "$kid" "$2"; done
+  for kid in $kids; do look "$kid" && { [ ! "$2" ] || [ "$ignored" != 6 ]; } && add "$kid" "$2"; done
 }
 
 notify() {

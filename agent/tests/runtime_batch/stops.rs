@@ -30,7 +30,7 @@ time.sleep(600)
 "#;
 
 /// Commands of `sh -c`. Each must write `saved` once, and never get to `next`.
-const SHAPES: [&str; 8] = [
+const SHAPES: [&str; 9] = [
     "exec python3 job.py",
     "python3 job.py; touch next",
     "sh -c 'python3 job.py; touch next'; touch next",
@@ -38,6 +38,8 @@ const SHAPES: [&str; 8] = [
     "python3 job.py & wait; touch next",
     "exec bash -c 'trap : EXIT; python3 job.py; touch next'",
     "trap 'sleep 0.5; printf once >>saved; exit 143' TERM; (touch ready; exec sleep 600); touch next",
+    // All processes inherit these ignored signals if a script starts the agent in the background.
+    "trap '' INT QUIT; trap 'sleep 0.5; printf once >>saved; exit 143' TERM; (touch ready; exec sleep 600); touch next",
     "sh -c 'trap \"sleep 0.5; printf once >>saved; exit 143\" TERM; touch ready; while :; do sleep 1; done'; touch next",
 ];
 

@@ -109,7 +109,7 @@ pub async fn of_devices(binaries: Arc<Binaries>) -> anyhow::Result<()> {
     let mut running = Running::new(client.clone(), settings(&[]));
     running.runtime.recover_known(1).await?;
     for order in [&ours, &other, &plain] {
-        running.runtime.stop(order.attempt, 1_000).await?;
+        running.runtime.stop(order.attempt, 30_000).await?;
         ensure!(running.end(order.attempt).await? == AttemptState::Stopped);
         nothing_left(&client, order.attempt).await?;
         let (claims, templates) = of_attempt(&client, order.attempt).await?;

@@ -34,7 +34,7 @@ async fn attempts_that_begin_together(plane: &ControlPlane) -> anyhow::Result<()
         running.start(order).await?;
     }
     // This attempt never starts, although its record may be on its way.
-    running.runtime.stop(orders[7].attempt, 1_000).await?;
+    running.runtime.stop(orders[7].attempt, 30_000).await?;
     for (number, order) in orders.iter().enumerate() {
         let (end, wanted) = (running.last(order.attempt).await?, [AttemptState::Succeeded, AttemptState::Stopped]);
         ensure!(end == wanted[usize::from(number == 7)], "{number}: {end:?}");
@@ -84,7 +84,7 @@ async fn two_records_of_one_attempt(client: &Client) -> anyhow::Result<()> {
     let number = known.launch.as_ref().context("it was launched")?.number;
     ensure!(number == CommandNumber(1), "the late record counts: {number}");
     ensure!(sheets(client).await?.len() == 1, "the late one is left");
-    next.runtime.stop(order.attempt, 1_000).await?;
+    next.runtime.stop(order.attempt, 30_000).await?;
     ensure!(next.end(order.attempt).await? == AttemptState::Stopped);
     nothing_left(client, order.attempt).await?;
     next.runtime.forget(order.attempt).await?;

@@ -130,12 +130,12 @@ async fn stops_while_it_runs(plane: &ControlPlane) -> anyhow::Result<()> {
     running.runtime.recover().await?;
     running.start(&order).await?;
     running.until(order.attempt, "the gang runs", is_running).await?;
-    running.runtime.stop(order.attempt, 1_000).await?;
-    running.runtime.stop(order.attempt, 1_000).await?;
+    running.runtime.stop(order.attempt, 30_000).await?;
+    running.runtime.stop(order.attempt, 30_000).await?;
     ensure!(running.end(order.attempt).await? == AttemptState::Stopped);
     nothing_left(&client, order.attempt).await?;
     // The state is sent again if the order is repeated.
-    running.runtime.stop(order.attempt, 1_000).await?;
+    running.runtime.stop(order.attempt, 30_000).await?;
     ensure!(running.end(order.attempt).await? == AttemptState::Stopped);
     running.runtime.forget(order.attempt).await?;
     Ok(())

@@ -155,7 +155,7 @@ async fn without_spark_operator(client: &Client) -> anyhow::Result<()> {
     executor.metadata.owner_references = Some(vec![driver.owner_ref(&()).context("a pod owns")?]);
     pods.create(&Default::default(), &executor).await?;
     running.until(order.attempt, "driver and executor run", |state| *state == AttemptState::Running).await?;
-    running.runtime.stop(order.attempt, 1_000).await?;
+    running.runtime.stop(order.attempt, 30_000).await?;
     ensure!(running.end(order.attempt).await? == AttemptState::Stopped);
     nothing_left(client, order.attempt).await?;
     let maps = maps.list(&of_attempt).await?.items.len();

@@ -141,7 +141,7 @@ async fn grows_and_shrinks(client: &Client, namespace: &str) -> anyhow::Result<(
     let said = &running.said[&order.attempt];
     ensure!(said.iter().all(|state| *state == AttemptState::Running), "{said:?}");
 
-    running.runtime.stop(order.attempt, 1_000).await?;
+    running.runtime.stop(order.attempt, 30_000).await?;
     // It has no effect on an attempt that is being stopped.
     resize(&running, 4, &order, &[(1, "gpu-1"), (2, "gpu-0")], &[]).await?;
     ensure!(running.end(order.attempt).await? == AttemptState::Stopped);
@@ -174,7 +174,7 @@ async fn gives_up_what_finds_no_room(client: &Client, namespace: &str) -> anyhow
     ensure!(running.of_size(order.attempt).await?.1 == Some(CommandNumber(2)));
     ensure!(running.of_size(order.attempt).await? == gone);
     ensure!(workers(client, namespace, 2).await? == ["gpu-0", "gpu-1"]);
-    running.runtime.stop(order.attempt, 1_000).await?;
+    running.runtime.stop(order.attempt, 30_000).await?;
     ensure!(running.end(order.attempt).await? == AttemptState::Stopped);
     running.runtime.forget(order.attempt).await?;
     Ok(())
@@ -242,7 +242,7 @@ async fn killed(client: &Client, uid: u128, namespace: &str, at: usize, when: Ki
         }
     }
     workers(client, namespace, 2).await?;
-    third.runtime.stop(order.attempt, 1_000).await?;
+    third.runtime.stop(order.attempt, 30_000).await?;
     ensure!(third.end(order.attempt).await? == AttemptState::Stopped);
     nothing_left(client, order.attempt).await?;
     third.runtime.forget(order.attempt).await?;

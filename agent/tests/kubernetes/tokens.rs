@@ -205,10 +205,9 @@ async fn come_before_the_pods_stay_fresh_and_go(plane: &ControlPlane, agent: &Cl
     let held: Api<Secret> = Api::namespaced(client.clone(), "proofs");
     let finalizers = |all: Value| Patch::Merge(json!({"metadata": {"finalizers": all}}));
     held.patch(&all[1].0, &PatchParams::default(), &finalizers(json!(["test.tidewater.dev/held"]))).await?;
-    running.runtime.stop(attempt, 1000).await?;
+    running.runtime.stop(attempt, 30_000).await?;
     until("the rest is gone", async || Ok((job(&client, "proofs").await.is_err()).then_some(()))).await?;
-    let going = held.get(&all[1].0).await?;
-    ensure!(going.metadata.deletion_timestamp.is_some(), "it was not ordered to go");
+    until("the Secret is ordered to go", async || Ok(held.get(&all[1].0).await?.metadata.deletion_timestamp)).await?;
     ensure!(!running.has_ended(attempt), "it is said to be gone, and a token is left");
     held.patch(&all[1].0, &PatchParams::default(), &finalizers(Value::Null)).await?;
     ensure!(running.last(attempt).await? == AttemptState::Stopped);
@@ -255,7 +254,7 @@ async fn go_with_an_attempt_that_never_got_all_of_them(client: &Client, agent: &
     running.runtime.recover().await?;
     running.start(&order).await?;
     until("its first token", async || Ok((secrets(client, order.attempt).await?.len() == 1).then_some(()))).await?;
-    running.runtime.stop(order.attempt, 1000).await?;
+    running.runtime.stop(order.attempt, 30_000).await?;
     ensure!(running.end(order.attempt).await? == AttemptState::Stopped);
     nothing_left(client, order.attempt).await?;
     running.runtime.forget(order.attempt).await?;

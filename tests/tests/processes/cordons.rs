@@ -52,7 +52,7 @@ pub fn drained_and_removed(test_env: &TestEnvironment) -> anyhow::Result<TestRes
     cli(&["cluster", "remove", north])?.with_code(1)?.says("tidewater cluster drain north")?;
 
     // The leader is killed during the drain.
-    cli(&["cluster", "drain", north, "--dry-run"])?.with_code(0)?.prints("ends in north, starts now in south")?;
+    cli(&["cluster", "drain", north, "--dry-run"])?.with_code(0)?.prints("ends in north, starts in 30s in south")?;
     cli(&["cluster", "drain", north, "--no-wait"])?.with_code(0)?.prints("cluster/north is being drained")?;
     let leader = federation.api.leader()? as usize;
     federation.kill_coordinator(leader);

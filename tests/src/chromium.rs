@@ -8,11 +8,25 @@ use std::process::Command;
 /// The program of Debian's package.
 pub const CHROMIUM: &str = "/usr/bin/chromium";
 
+/// Errors with which Chromium abandons a page because the machine has changed, as it does whenever
+/// another test adds a network interface.
+const INTERRUPTIONS: [&str; 2] = ["net::ERR_NETWORK_CHANGED", "net::ERR_CERT_VERIFIER_CHANGED"];
+
 /// Runs the browser with this profile until it exits, and returns its standard output.
 ///
 /// # Errors
-/// It can't be started, or it fails. The error then has its messages.
+/// It can't be started, or can't load the page. The error then has its messages.
 pub fn run(profile: &Path, arguments: &[impl AsRef<OsStr>]) -> io::Result<String> {
+    for _ in 0..3 {
+        match run_once(profile, arguments) {
+            Err(error) if INTERRUPTIONS.iter().any(|code| error.to_string().contains(code)) => {}
+            result => return result,
+        }
+    }
+    run_once(profile, arguments)
+}
+
+fn run_once(profile: &Path, arguments: &[impl AsRef<OsStr>]) -> io::Result<String> {
     let output = Command::new(CHROMIUM)
         .args(["--headless", "--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run"])
         .args(["--disable-background-networking", "--disable-component-update", "--disable-sync"])
@@ -20,8 +34,10 @@ pub fn run(profile: &Path, arguments: &[impl AsRef<OsStr>]) -> io::Result<String
         .arg(format!("--user-data-dir={}", profile.display()))
         .args(arguments)
         .output()?;
-    if !output.status.success() {
-        return Err(io::Error::other(format!("{}: {}", output.status, String::from_utf8_lossy(&output.stderr))));
+    let messages = String::from_utf8_lossy(&output.stderr);
+    // It exits with 0 even if the page was not loaded.
+    if !output.status.success() || messages.contains("Page load failed") {
+        return Err(io::Error::other(format!("{}: {messages}", output.status)));
     }
     String::from_utf8(output.stdout).map_err(io::Error::other)
 }

@@ -46,9 +46,10 @@ pub fn build() -> anyhow::Result<()> {
 /// Builds the guard for pods if necessary. Returns its path.
 pub fn pod_guard() -> anyhow::Result<PathBuf> {
     let program = tidewater();
-    let target = program.ancestors().nth(2).context("no target folder")?;
+    // In the common folder, cargo would wait until all tests are built.
+    let target = program.ancestors().nth(2).context("no target folder")?.join("pod-guard");
     let profile = if cfg!(debug_assertions) { "dev" } else { "release" };
-    Ok(testbed::images::built::guard(Path::new(env!("CARGO_MANIFEST_DIR")), Some(target), profile)?)
+    Ok(testbed::images::built::guard(Path::new(env!("CARGO_MANIFEST_DIR")), Some(&target), profile)?)
 }
 
 /// Returns true if the program is newer than all of its sources according to cargo.

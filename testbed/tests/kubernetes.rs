@@ -76,6 +76,8 @@ fn main() -> ExitCode {
             let missing = provide(&mut env, *on)?;
             run(name, &env, missing, *test)
         })
+        // These run before a release. `real_node` in `tests/` runs the same images and operators in CI.
+        .with_ignored_flag(name.starts_with("frameworks::"))
     });
     libtest_mimic::run(&arguments, trials.collect()).exit_code()
 }

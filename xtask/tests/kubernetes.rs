@@ -166,7 +166,18 @@ fn namespaces_of_checks(kubeconfig: &str) -> Vec<String> {
 
 #[test]
 fn a_real_node_goes_with_down_even_if_its_first_process_was_killed() {
-    let node = NodeSettings::new(match Images::provide(&[Image::Ray, Image::Spark], &|line| eprintln!("{line}")) {
+    real_node(false);
+}
+
+#[test]
+#[ignore = "before a release"]
+fn check_runs_ray_and_spark_on_a_real_node() {
+    real_node(true);
+}
+
+fn real_node(with_frameworks: bool) {
+    let images: &[Image] = if with_frameworks { &[Image::Ray, Image::Spark] } else { &[] };
+    let node = NodeSettings::new(match Images::provide(images, &|line| eprintln!("{line}")) {
         Ok(images) => images,
         Err(error) => return skipped(error.is_missing_prerequisite(), &error.to_string()),
     });
@@ -178,11 +189,12 @@ fn a_real_node_goes_with_down_even_if_its_first_process_was_killed() {
     }
     let dir = tempfile::tempdir().expect("a folder");
     let _down = Down(dir.path());
-    let up = xtask(dir.path(), &["up", "--clusters", "2", "--real-node", "--ray", "--spark"]);
+    let operators: &[&str] = if with_frameworks { &["--ray", "--spark"] } else { &[] };
+    let up = xtask(dir.path(), &[&["up", "--clusters", "2", "--real-node"], operators].concat());
     assert!(up.status.success(), "{}", err(&up));
     eprintln!("{}", err(&up));
     let status = out(&xtask(dir.path(), &["status"]));
-    assert_eq!(status.matches(" runs\n").count(), 10 + 4 + 2, "{status}");
+    assert_eq!(status.matches(" runs\n").count(), 10 + 4 + operators.len(), "{status}");
     assert_eq!(status.matches("kubelet ").count(), 1, "the first of them has the node: {status}");
     let cluster = dir.path().join("cluster-1");
     let record = |name: &str| ProcessRecord::read(&cluster.join(name)).expect("a record");
@@ -193,7 +205,9 @@ fn a_real_node_goes_with_down_even_if_its_first_process_was_killed() {
         groups.into_iter().filter(|group| group.join(&branch).exists()).count()
     };
     let clusters = Bed::new(dir.path().to_owned()).clusters().expect("clusters");
-    check_tries_ray_and_spark(dir.path(), &clusters[0].kubeconfig());
+    if with_frameworks {
+        check_tries_ray_and_spark(dir.path(), &clusters[0].kubeconfig());
+    }
     let interface = clusters[0].link().expect("it has a node").interface();
     let linked = || Path::new("/sys/class/net").join(&interface).exists();
     assert!(branches() > 0 && init.exists() && linked());

@@ -79,7 +79,8 @@ pub enum TestResult {
 type Test = fn(&TestEnvironment) -> anyhow::Result<TestResult>;
 
 // The longest tests come first, so that others run beside all of them. Tests that mostly wait stand
-// between those with Kubernetes clusters, so that only two of the latter run at once.
+// between those with Kubernetes clusters, so that only two of the latter run at once. `tests/suites`
+// runs those with Ray or Spark separately.
 const TESTS: &[(&str, Test)] = &[
     ("real_node::ray_spark_and_batch_run_once_and_say_what_they_computed", real_node::frameworks),
     ("leadership::moves_between_an_agents_replicas_and_nothing_is_lost_or_run_twice", leadership::moves),

@@ -2,9 +2,10 @@
 //!
 //! Its input is the output of `cargo test --no-run --message-format=json`. Cargo would run the
 //! programs one after the other, once all are built. Since tests on real processes mostly wait, they
-//! run in two parallel lanes here, and begin during the build. CPU-bound tests run in another lane
+//! run in parallel lanes here, and begin during the build. CPU-bound tests run in another lane
 //! with the lowest priority.
 
+mod lanes;
 mod output;
 mod program;
 mod report;
@@ -14,7 +15,8 @@ use std::process::ExitCode;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 
-use program::{Lane, Program};
+use lanes::Lane;
+use program::Program;
 use report::{Report, ReportEvent};
 
 fn main() -> anyhow::Result<ExitCode> {
@@ -22,7 +24,7 @@ fn main() -> anyhow::Result<ExitCode> {
     let report = thread::spawn(|| Report::of(received));
     let mut lanes: BTreeMap<Lane, Sender<Program>> = BTreeMap::new();
     let built = program::as_built(std::io::stdin().lock(), |program| {
-        let lane = lanes.entry(program.lane()).or_insert_with(|| {
+        let lane = lanes.entry(program.lane).or_insert_with(|| {
             let (lane, programs) = channel();
             let events = events.clone();
             thread::spawn(move || run(programs, &events));

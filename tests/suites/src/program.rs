@@ -11,41 +11,21 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use serde_json::Value;
 
+use crate::lanes::{self, Lane};
 use crate::output;
-
-/// Programs whose tests mostly wait for processes, containers, the network or time limits. The
-/// lanes take about the same time.
-const WAITING: [&[&str]; 2] = [
-    &["tests/processes", "tests/browser"],
-    &[
-        "agent/kubernetes",
-        "testbed/kubernetes",
-        "agent/runtime_ray",
-        "agent/runtime_spark",
-        "agent/runtime_recover",
-        "xtask/kubernetes",
-    ],
-];
 
 /// The interval at which a silent program is checked for its end.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The programs of a lane run one after the other, in parallel to other lanes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Lane {
-    /// A lane for programs that wait. It has normal priority, because their tests have time limits.
-    Waiting(usize),
-    /// The lane for CPU-bound programs. It has the lowest priority, and uses the remaining CPU
-    /// time.
-    CpuBound,
-}
-
-/// A test program.
+/// A run of a test program.
 #[derive(Debug)]
 pub struct Program {
     /// `PACKAGE/TARGET`, or `PACKAGE` for the unit tests of a library.
     pub name: String,
+    pub lane: Lane,
     path: PathBuf,
+    /// The arguments that select its tests.
+    arguments: Vec<&'static str>,
     /// The folder of its package, from which tests read files.
     folder: PathBuf,
 }
@@ -78,8 +58,9 @@ pub fn as_built(messages: impl BufRead, mut start: impl FnMut(Program)) -> anyho
         anyhow::ensure!(message["success"] != false, "the build has failed");
         let Some(path) = message["executable"].as_str() else { continue };
         if message["profile"]["test"] == true {
-            let program = Program::of(&message, path).with_context(|| format!("cargo's message about {path}"))?;
-            if program.lane() == Lane::CpuBound { &mut cpu_bound } else { &mut waiting }.push(program);
+            for program in Program::runs(&message, path).with_context(|| format!("cargo's message about {path}"))? {
+                if program.lane == Lane::CpuBound { &mut cpu_bound } else { &mut waiting }.push(program);
+            }
         }
         product_is_built |= message["target"]["name"] == PRODUCT && message["profile"]["test"] == false;
         if product_is_built {
@@ -91,19 +72,16 @@ pub fn as_built(messages: impl BufRead, mut start: impl FnMut(Program)) -> anyho
 }
 
 impl Program {
-    fn of(message: &Value, path: &str) -> anyhow::Result<Self> {
+    fn runs(message: &Value, path: &str) -> anyhow::Result<Vec<Self>> {
         let manifest = message["manifest_path"].as_str().context("it has no manifest_path")?;
         let folder = Path::new(manifest).parent().context("a manifest lies in a folder")?;
         let package = folder.file_name().context("a package's folder has a name")?.to_string_lossy();
         let target = message["target"]["name"].as_str().context("its target has no name")?;
         let kind = &message["target"]["kind"][0];
         let name = if kind == "test" || kind == "bin" { format!("{package}/{target}") } else { package.into_owned() };
-        Ok(Self { name, path: path.into(), folder: folder.to_owned() })
-    }
-
-    pub fn lane(&self) -> Lane {
-        let lane = WAITING.iter().position(|names| names.contains(&self.name.as_str()));
-        lane.map_or(Lane::CpuBound, Lane::Waiting)
+        let run =
+            |(lane, arguments)| Self { name: name.clone(), lane, path: path.into(), arguments, folder: folder.into() };
+        Ok(lanes::runs(&name).into_iter().map(run).collect())
     }
 
     /// Runs the program, and calls `on_line` for each line of its output.
@@ -119,8 +97,8 @@ impl Program {
 
     fn start(&self) -> io::Result<(Child, PipeReader)> {
         let (reader, writer) = io::pipe()?;
-        let mut command = match self.lane() {
-            Lane::Waiting(_) => Command::new(&self.path),
+        let mut command = match self.lane {
+            Lane::Frameworks | Lane::Processes | Lane::Waiting => Command::new(&self.path),
             Lane::CpuBound => {
                 let mut nice = Command::new("nice");
                 nice.args(["-n", "19"]).arg(&self.path);
@@ -132,7 +110,7 @@ impl Program {
             // stable release.
             command.args(["-Z", "unstable-options", "--report-time"]).env("RUSTC_BOOTSTRAP", "1");
         }
-        command.current_dir(&self.folder).env("CARGO_MANIFEST_DIR", &self.folder);
+        command.args(&self.arguments).current_dir(&self.folder).env("CARGO_MANIFEST_DIR", &self.folder);
         command.env("LD_LIBRARY_PATH", library_path());
         command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
         Ok((command.spawn()?, reader))

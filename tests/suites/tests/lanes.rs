@@ -46,12 +46,12 @@ fn waiting_and_computing_programs_run_side_by_side_and_the_slowest_are_told() {
     let computes = format!("{}; echo 'test quick ... ok <0.001s>'; {GOOD}", meet("b", "a"));
     let messages = [
         json!({"reason": "build-script-executed"}).to_string(),
-        program(dir.path(), "tests", "processes", &waits),
+        program(dir.path(), "tests", "browser", &waits),
         program(dir.path(), "engine", "all", &computes),
     ];
     let (output, report) = run(&messages);
     assert!(output.status.success(), "{report}");
-    for expected in ["7.5 s tests/processes: slow::one", "test x ... ignored, no Go", "4 tests passed, 1 ignored"] {
+    for expected in ["7.5 s tests/browser: slow::one", "test x ... ignored, no Go", "4 tests passed, 1 ignored"] {
         assert!(report.contains(expected), "{expected:?} is not in {report}");
     }
     let slowest = report.split_once("--- the slowest tests").expect("told").1;
@@ -92,4 +92,15 @@ fn waiting_programs_start_during_the_build_and_a_failed_build_fails_the_run() {
     print(&json!({"reason": "build-finished", "success": false}).to_string());
     drop(build);
     assert!(!child.wait().expect("ended").success());
+}
+
+#[test]
+fn tests_with_ray_or_spark_never_run_beside_each_other() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let alone = format!(
+        "case $1 in --help) exit ;; --skip) ;; *) mkdir ../busy || exit 1; sleep 0.1; rmdir ../busy ;; esac; {GOOD}"
+    );
+    let programs = [("tests", "processes"), ("agent", "runtime_ray"), ("agent", "runtime_spark")];
+    let (output, report) = run(&programs.map(|(package, target)| program(dir.path(), package, target, &alone)));
+    assert!(output.status.success() && report.contains("12 tests passed"), "{report}");
 }

@@ -20,7 +20,7 @@ pub(super) struct Credential {
     pub caller: Caller,
     /// Its expiry, in seconds since 1970.
     pub expires: u64,
-    /// The hash of its text, if it is an ID token.
+    /// The hash of its signed part, if it is an ID token.
     pub id_token: Option<String>,
 }
 
@@ -69,6 +69,8 @@ impl Gate {
             Rejection::NoKeys(_) => ApiError::Unavailable(format!("{rejection}: try again")),
             Rejection::Invalid(why) => rejected(why),
         })?;
+        // Anybody can turn an ECDSA signature into another valid one, so it must not identify the token.
+        let hash = secret::hash(text.rsplit_once('.').map_or(text, |(signed, _)| signed));
         if lock(&self.signed_out).contains_key(&hash) {
             return Err(rejected("its user has signed out"));
         }

@@ -49,16 +49,22 @@ pub fn find(global: &Global) -> Result<Context, Failure> {
     let mut context = match &global.server {
         None => from_kubeconfig()?,
         Some(server) => {
-            // Its credentials are not for other servers.
-            let is_listed =
-                |context: &Context| server.split(',').any(|url| context.server.split(',').any(|own| is_same(own, url)));
-            Context { server: server.clone(), ..from_kubeconfig().ok().filter(is_listed).unwrap_or_default() }
+            let kubeconfig = from_kubeconfig().ok().filter(|context| is_for(context, server, global.ca_file.is_some()));
+            Context { server: server.clone(), ..kubeconfig.unwrap_or_default() }
         }
     };
     if let Some(file) = &global.ca_file {
         context.ca = Some(access::read(file).map_err(|error| Failure::input(format!("--ca-file {error}")))?);
     }
     Ok(context)
+}
+
+/// Returns true if a context's credentials may go to all these servers: it lists them, or its own CA vouches
+/// for the other replicas of one that it lists.
+fn is_for(context: &Context, servers: &str, has_other_ca: bool) -> bool {
+    let is_listed = |url: &str| context.server.split(',').any(|own| is_same(own, url));
+    let is_vouched_for = |url: &str| context.ca.is_some() && !has_other_ca && url.trim().starts_with("https://");
+    servers.split(',').any(is_listed) && servers.split(',').all(|url| is_listed(url) || is_vouched_for(url))
 }
 
 fn is_same(one: &str, other: &str) -> bool {
@@ -88,4 +94,23 @@ fn from_kubeconfig() -> Result<Context, Failure> {
         _ => Failure::NoServer(format!("can't read the kubeconfig {}: {e}", path.display())),
     })?;
     kubeconfig::parse(&text, &path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_go_only_to_servers_that_the_kubeconfig_trusts() {
+        let mut context = Context { server: "https://a".into(), ..Context::default() };
+        assert!(is_for(&context, "https://a/", false));
+        assert!(!is_for(&context, "https://a,https://b", false));
+        context.ca = Some(String::new());
+        assert!(is_for(&context, "https://a,https://b", false));
+        for (servers, has_other_ca) in
+            [("https://b", false), ("https://a,http://b", false), ("https://a,https://b", true)]
+        {
+            assert!(!is_for(&context, servers, has_other_ca), "{servers}");
+        }
+    }
 }

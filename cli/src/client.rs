@@ -23,6 +23,7 @@ use protocol::api::{
     SubmissionResult, SubmissionResults, UpgradeStatus, WorkloadObject,
 };
 use protocol::ids::{ClusterName, Namespace, WorkloadKey};
+use reqwest::redirect::Policy;
 use reqwest::{Method, Url};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -111,7 +112,9 @@ impl Client {
 
     /// Creates a client with certificates and a source of tokens.
     pub fn with_credentials(urls: &str, tls: &ClientTls, bearer: Bearer) -> Result<Self, ClientError> {
+        let has_secret = tls.identity.is_some() || !matches!(bearer, Bearer::None);
         let http = access::client::with_tls(tls)?
+            .redirect(if has_secret { Policy::none() } else { Policy::default() })
             .user_agent(concat!("tidewater/", env!("CARGO_PKG_VERSION")))
             .connect_timeout(Duration::from_secs(3))
             .tcp_keepalive(Duration::from_secs(15))

@@ -56,7 +56,11 @@ impl Gate {
     ///
     /// # Errors
     /// A file can't be read, or credentials would cross the network in plain text.
-    pub fn new(config: Config, audit: AuditLog, address: SocketAddr) -> Result<Arc<Self>, AccessError> {
+    pub fn new(
+        config: Config,
+        open_audit: impl FnOnce() -> Result<AuditLog, AccessError>,
+        address: SocketAddr,
+    ) -> Result<Arc<Self>, AccessError> {
         if config.plain_http {
             tracing::warn!("plainHttp is set: tokens can be read on the network, unless a proxy encrypts them");
         } else if config.tls.is_none() && !address.ip().to_canonical().is_loopback() {
@@ -69,7 +73,8 @@ impl Gate {
             tls: config.tls.as_ref().map(ServerTls::load).transpose()?.map(Arc::new),
             limiter: Limiter::new(config.limits),
             config,
-            audit,
+            // The log comes last, because its folder tells later starts that sign-in was on.
+            audit: open_audit()?,
             snapshots: Snapshots::default(),
             signed_out: Mutex::default(),
             used_tokens: Mutex::default(),

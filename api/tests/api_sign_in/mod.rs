@@ -56,7 +56,7 @@ impl Site {
         let issuers = format!("[{{url: 'http://{address}', clientId: tidewater}}]");
         std::fs::write(&file, format!("issuers: {issuers}\nadmins: [{{kind: User, name: root}}]\nlimits: {limits}"))
             .unwrap();
-        let gate = Gate::new(Config::load(&file).unwrap(), AuditLog::open(folder.path()).unwrap(), address).unwrap();
+        let gate = Gate::new(Config::load(&file).unwrap(), || AuditLog::open(folder.path()), address).unwrap();
 
         let core = Core::start();
         core.handle.propose(Command::RaiseLevel { to: engine::Level(4) }).await.unwrap();

@@ -40,7 +40,7 @@ impl SignIn {
 
     /// Prepares sign-in for a replica.
     pub fn gate(&self, address: SocketAddr) -> anyhow::Result<Arc<Gate>> {
-        Ok(Gate::new(Config::load(&self.ca.access_file())?, self.audit.clone(), address)?)
+        Ok(Gate::new(Config::load(&self.ca.access_file())?, || Ok(self.audit.clone()), address)?)
     }
 
     /// Writes a kubeconfig with an admin's credentials.

@@ -105,7 +105,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             per_namespace: bytes(args.max_stored_of_namespace),
         },
     };
-    let gate = access.map(|access| Gate::new(access, AuditLog::open(&audit_dir)?, args.http)).transpose()?;
+    let gate = access.map(|access| Gate::new(access, || AuditLog::open(&audit_dir), args.http)).transpose()?;
     let running = coordinator::run::start(config).await?;
     let (allowed_hosts, default_requests) = (args.allowed_hosts, args.default_requests);
     let listeners = api::Listeners { http, probes, allowed_hosts, default_requests, gate: gate.clone() };

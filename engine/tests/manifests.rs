@@ -1,17 +1,21 @@
-//! Rules for workloads with manifests: their ConfigMaps, and the limit on free retries.
+//! Rules for workloads with manifests: their ConfigMaps, the clusters and nodes that they may use, and
+//! their retries.
 
 use std::sync::Arc;
 
 use engine::Phase;
 use engine::commands::{Command, Refusal};
 use engine::level::Level;
+use engine::plan::explain;
 use engine::state::MAX_FREE_RETRIES;
 use protocol::control::AttemptState;
+use protocol::ids::{CommandNumber, Incarnation, UnixMs};
+use protocol::kubernetes::{NodeTraits, Taint};
 use protocol::workload::{Companion, CompanionKind, NativeManifest, WorkloadSpec};
 use serde_json::json;
 
 use crate::support::one_cluster::OneCluster;
-use crate::support::{key, script, uid};
+use crate::support::{cluster, info, key, node, report, resources, script, uid};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -19,6 +23,28 @@ fn world() -> OneCluster {
     let mut world = OneCluster::new(1, 8, &[], 0);
     world.state.level = Level::LATEST;
     world
+}
+
+/// Adds `eu-2`, which is like `eu-1`.
+fn two_clusters() -> OneCluster {
+    let mut world = world();
+    world.fleet.set("eu-2", vec![node("n0", Some("H100"), resources(64, 512, 8))]);
+    let (incarnation, last_command) = (Incarnation(1), CommandNumber(0));
+    world.apply(Command::Join { info: info("eu-2", "eu-west"), incarnation, last_command, attempts: vec![] }).unwrap();
+    world
+}
+
+/// Plans, and returns the clusters of the bindings.
+fn bound_in(world: &mut OneCluster) -> Vec<String> {
+    world.plan().bindings.iter().map(|binding| binding.cluster.to_string()).collect()
+}
+
+/// Checks that a workload is not placed, and that its explanation has these words.
+fn assert_waits(world: &OneCluster, name: &str, words: &str) {
+    let plan = world.preview_plan();
+    assert!(plan.bindings.is_empty());
+    let why = explain(&world.state, &world.fleet.capacity, &plan.memory, UnixMs(world.now_ms), &key(name));
+    assert!(format!("{why:?}").contains(words), "{why:?}");
 }
 
 /// Submits a Job with a ConfigMap, whose digest is its name.
@@ -73,4 +99,51 @@ fn free_retries_end_even_if_each_attempt_runs_for_long() {
         world.now_ms += HOUR_MS;
     }
     assert_eq!((attempts, world.state.workloads[&key("a")].phase), (MAX_FREE_RETRIES + 1, Phase::Failed));
+}
+
+#[test]
+fn a_workload_requires_prefers_and_avoids_clusters() {
+    for (wanted, other) in [("eu-1", "eu-2"), ("eu-2", "eu-1")] {
+        for clusters in [json!({"require": [wanted]}), json!({"prefer": [wanted]}), json!({"avoid": [other]})] {
+            let mut world = two_clusters();
+            world.submit("a", (1, 1), |spec| {
+                spec.placement.clusters = serde_json::from_value(clusters.clone()).unwrap();
+            });
+            assert_eq!(bound_in(&mut world), [wanted], "{clusters}");
+        }
+    }
+}
+
+#[test]
+fn a_missing_object_fails_a_workload_once_each_cluster_was_tried() {
+    let mut world = two_clusters();
+    world.submit("a", (1, 1), |spec| spec.placement.clusters.prefer = vec![cluster("eu-1")]);
+    for (attempt, name, phase) in [(1, "eu-1", Phase::Queued), (2, "eu-2", Phase::Failed)] {
+        assert_eq!(bound_in(&mut world), [name]);
+        let report = report("a", attempt, 1, AttemptState::missing_object("secret \"key\" not found"));
+        world.apply(Command::Report { cluster: cluster(name), report }).unwrap();
+        assert_eq!(world.state.workloads[&key("a")].phase, phase);
+        world.now_ms += 1_000;
+    }
+}
+
+#[test]
+fn a_workload_is_told_which_taint_keeps_it_from_a_node() {
+    let mut world = world();
+    let taint = Taint { key: "sku".into(), value: "gpu".into(), effect: "NoSchedule".into() };
+    let mut tainted = node("n0", Some("H100"), resources(64, 512, 8));
+    tainted.traits = Some(Arc::new(NodeTraits { taints: vec![taint], ..NodeTraits::default() }));
+    world.fleet.set("eu-1", vec![tainted]);
+    world.submit("a", (1, 1), |_| {});
+    assert_waits(&world, "a", "sku=gpu:NoSchedule");
+}
+
+#[test]
+fn a_node_gets_no_more_pods_than_it_allows() {
+    let mut world = world();
+    let mut crowded = node("n0", Some("H100"), resources(64, 512, 8));
+    (crowded.max_pods, crowded.free_pods) = (110, 1);
+    world.fleet.set("eu-1", vec![crowded]);
+    world.submit("a", (2, 1), |_| {});
+    assert_waits(&world, "a", "allow no more pods");
 }

@@ -101,6 +101,7 @@ fn titles_and_the_numbers_of_any_country_are_read() {
     let cpu =
         |row: &str| nodes(&table(&format!("sn;cpu_milli;memory_mib;gpu;model\n{row}"))).map(|all| all[0].cpu_milli);
     assert_eq!(cpu("n;32.000;262.144;0;").unwrap(), 32_000);
+    assert_eq!(cpu("n;1.2E+04;512;0;").unwrap(), 12_000);
     assert!(cpu("n;32.000;512;0;").is_err(), "nothing shows whether that is 32");
     assert!(cpu("n;32.5;512;0;").is_err());
 }

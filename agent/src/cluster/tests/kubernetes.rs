@@ -59,6 +59,19 @@ fn what_pods_of_others_take_is_not_free_and_their_gpus_are_the_last_ones() {
 }
 
 #[test]
+fn a_member_takes_one_of_the_node_s_pods_before_and_after_its_own_exists() {
+    let mut table = Table::default();
+    put(&mut table, cluster_node("a", 4), NodePods { count: 100, ..NodePods::default() });
+    assert_eq!(table.columns().free_pods, [10]);
+    let Order::Launch(order) = launch(1, 2, 1) else { unreachable!() };
+    table.allocate(&order).unwrap();
+    assert_eq!(table.columns().free_pods, [8]);
+    let pods = NodePods { count: 101, counts: [(attempt(1), 1)].into(), ..NodePods::default() };
+    put(&mut table, cluster_node("a", 4), pods);
+    assert_eq!(table.columns().free_pods, [8]);
+}
+
+#[test]
 fn pods_of_an_attempt_are_counted_by_its_reservation_or_as_somebody_elses_never_both() {
     let mut table = Table::default();
     let mut pods = others(0, 0);

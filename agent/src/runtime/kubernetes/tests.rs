@@ -1,5 +1,6 @@
 //! Tests of progress and failures that are derived from pods and owners.
 
+mod api_errors;
 mod api_server;
 mod failure_classes;
 mod federations;

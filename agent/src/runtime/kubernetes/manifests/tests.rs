@@ -1,6 +1,7 @@
 //! Snapshots of the objects of each framework, and tests of rules that no snapshot shows.
 
 mod isolation;
+mod memory;
 mod security;
 
 use protocol::control::{GroupPlacement, LaunchOrder, NodeShare};

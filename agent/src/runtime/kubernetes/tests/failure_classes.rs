@@ -69,3 +69,8 @@ fn a_missing_object_is_told_from_other_things_that_are_not_found() {
     }
     assert!(!failure::names_missing_object("failed to pull image \"x\": not found"));
 }
+
+#[test]
+fn a_job_fails_by_itself_for_its_deadline_although_its_pods_are_gone() {
+    assert_eq!(class_of(&batch(1), vec![], conditions("Failed", "DeadlineExceeded")), Some(FailureClass::User));
+}

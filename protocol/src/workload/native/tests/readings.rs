@@ -106,6 +106,25 @@ fn autoscaling_gives_the_limits_of_an_elastic_workload() {
 }
 
 #[test]
+fn http_and_sidecar_submissions_are_replaced_by_a_submitter_pod() {
+    for mode in ["HTTPMode", "SidecarMode"] {
+        let mut ray = ray_job();
+        ray["spec"]["submissionMode"] = json!(mode);
+        let (manifest, warnings) = completed(&ray, "cpu=1");
+        assert_eq!(manifest.object()["spec"]["submissionMode"], "K8sJobMode");
+        assert!(matches!(&warnings[..], [one] if one.contains(mode)), "{warnings:?}");
+    }
+}
+
+#[test]
+fn a_submitter_with_a_command_needs_no_entrypoint() {
+    let mut ray = ray_job();
+    ray["spec"]["entrypoint"] = Value::Null;
+    ray["spec"]["submitterPodTemplate"] = template(vec![json!({"name": "s", "image": "i", "command": ["submit"]})]);
+    assert_eq!(errors(&ray), Vec::<String>::new());
+}
+
+#[test]
 fn pods_without_requests_get_the_defaults_in_their_manifest() {
     let containers = json!([{"name": "a", "resources": {"limits": {"memory": "3Gi"}}}]);
     let (manifest, warnings) = completed(&job_with(json!({"containers": containers})), "cpu=250m,memory=1Gi");

@@ -1,13 +1,15 @@
 //! Snapshots of objects that were handed in, and tests of rules that no snapshot shows.
 
 use protocol::control::LaunchOrder;
+use protocol::workload::DEFAULT_REQUESTS_ANNOTATION;
 use serde_json::{Value, json};
 
+use super::super::super::labels::CAPACITY_GATE;
 use super::super::super::records::launch_context::{GangDevices, GroupClaim, GroupDevices, SparkSubmitter};
 use super::super::super::settings::{KubernetesSettings, Pin};
 use super::super::fields::remove;
 use super::super::tests::{guarded, of, order, settings, submitted_by, text, with_devices};
-use super::super::{ManifestError, Manifests, PodSecurity};
+use super::super::{ManifestError, Manifests, NamespaceRules, PodSecurity};
 
 fn container(name: &str, gpus: u32) -> Value {
     let mut amounts = json!({"cpu": "1", "memory": "2Gi"});
@@ -210,4 +212,52 @@ fn pods_get_the_tolerations_of_the_settings() {
     let settings = KubernetesSettings { tolerations: vec!["sku=gpu:NoSchedule".parse().unwrap()], ..settings() };
     let tolerations = of(&a_job(), &settings).unwrap().samples[0].object["spec"]["tolerations"].to_string();
     assert!(tolerations.contains("\"sku\"") && tolerations.contains("\"dedicated\""), "{tolerations}");
+}
+
+#[test]
+fn a_config_map_gets_a_name_of_its_attempt_and_a_service_keeps_its_own() {
+    let mut object = job();
+    object["spec"]["template"]["spec"]["volumes"] = json!([{"name": "v", "configMap": {"name": "code"}}]);
+    let objects = json!([
+        {"kind": "ConfigMap", "metadata": {"name": "code"}, "data": {"a.py": "print(1)"}},
+        {"kind": "Service", "metadata": {"name": "peers"}, "spec": {"selector": {"job-name": "sweep"}}},
+    ]);
+    let order = order("mine", json!({"manifest": object, "objects": objects}), &[("workers", &[("n1", 2)])]);
+    let made = of(&order, &settings()).unwrap();
+    let [config_map, service] = &made.companions[..] else { panic!("{:?}", made.companions) };
+    assert_ne!(config_map.name, "code", "somebody else may have one of that name");
+    assert_eq!(made.samples[0].object["spec"]["volumes"][0]["configMap"]["name"], config_map.name);
+    assert_eq!(service.name, "peers");
+    assert_eq!(service.object["spec"]["selector"]["job-name"], made.objects[0].name);
+}
+
+#[test]
+fn only_default_requests_give_way_to_a_limit_range() {
+    let mut object = job();
+    object["spec"]["template"]["metadata"]["annotations"] = json!({DEFAULT_REQUESTS_ANNOTATION: "cpu"});
+    let order = ordered(object, &[("workers", &[("n1", 2)])]);
+    let rules = NamespaceRules { security: PodSecurity::Usual, defaulted: vec!["cpu".into(), "memory".into()] };
+    let made = Manifests::of(&order, &settings(), &submitted_by(SparkSubmitter::Operator), None, rules).unwrap();
+    let requests = &made.samples[0].object["spec"]["containers"][0]["resources"]["requests"];
+    assert!(requests["cpu"].is_null() && requests["memory"] == "2Gi", "{requests}");
+}
+
+#[test]
+fn spark_s_container_gets_the_devices_wherever_its_template_has_it() {
+    let mut object = application();
+    let containers = json!([container("beside", 0), {"name": "spark-kubernetes-executor"}]);
+    object["spec"]["executor"]["template"] = json!({"spec": {"containers": containers}});
+    let made = of(&ordered(object, &[("driver", &[("n1", 1)]), ("executors", &[("n1", 3)])]), &settings()).unwrap();
+    let first = &made.samples[1].object["spec"]["containers"][0];
+    assert_eq!(first["name"], "spark-kubernetes-executor");
+    assert!(!first["resources"]["limits"]["nvidia.com/gpu"].is_null(), "{first}");
+}
+
+#[test]
+fn dynamically_allocated_executors_wait_for_capacity() {
+    let mut object = application();
+    object["spec"]["dynamicAllocation"] = json!({"enabled": true, "minExecutors": 2, "maxExecutors": 5});
+    let made = of(&ordered(object, &[("driver", &[("n1", 1)]), ("executors", &[("n1", 2)])]), &settings()).unwrap();
+    let pod = &made.objects[0].object["spec"]["executor"]["template"]["spec"];
+    assert_eq!(pod["schedulingGates"], json!([{"name": CAPACITY_GATE}]));
 }

@@ -1,0 +1,65 @@
+//! Tests of what the errors of an API server mean for a retry.
+
+use std::io::{Read, Write};
+use std::net::TcpListener;
+use std::time::{Duration, Instant};
+
+use protocol::errors::FailureClass;
+use serde_json::{Value, json};
+
+use super::super::api_client::{ApiClient, ErrorKind, RequestError};
+use crate::kube::{Access, connect};
+
+fn forbidden(message: &str, details: Value) -> ErrorKind {
+    let status = json!({"code": 403, "message": format!("pods \"p\" is forbidden: {message}"), "details": details});
+    RequestError::Rejected(serde_json::from_value(status).unwrap()).kind()
+}
+
+#[test]
+fn a_denied_admission_is_the_user_s_error() {
+    for message in [
+        "maximum cpu usage per Container is 2, but limit is 4",
+        "failed quota: limited: must specify limits.memory for: main",
+        "ValidatingAdmissionPolicy 'p' with binding 'p' denied request: ask the platform team",
+    ] {
+        assert_eq!(forbidden(message, Value::Null), ErrorKind::Permanent(FailureClass::User), "{message}");
+    }
+}
+
+#[test]
+fn a_missing_right_or_a_terminating_namespace_is_not_the_user_s_error() {
+    let transient = ErrorKind::TransientAtStart(FailureClass::Infrastructure);
+    assert_eq!(forbidden("User \"agent\" cannot create resource \"pods\"", Value::Null), transient);
+    let details = json!({"causes": [{"reason": "NamespaceTerminating"}]});
+    assert_eq!(forbidden("unable to create new content in namespace a", details), transient);
+}
+
+#[test]
+fn a_missing_service_account_may_exist_in_another_cluster() {
+    let message = "error looking up service account a/trainer: serviceaccount \"trainer\" not found";
+    assert_eq!(forbidden(message, Value::Null), ErrorKind::MissingObject);
+}
+
+#[tokio::test]
+async fn an_error_is_returned_only_after_the_delay_that_the_server_asks_for() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let config = json!({
+        "apiVersion": "v1", "kind": "Config", "current-context": "here",
+        "clusters": [{"name": "c", "cluster": {"server": format!("http://{}", listener.local_addr().unwrap())}}],
+        "users": [{"name": "u", "user": {}}],
+        "contexts": [{"name": "here", "context": {"cluster": "c", "user": "u"}}],
+    });
+    std::thread::spawn(move || {
+        let (mut tcp, _) = listener.accept().unwrap();
+        assert!(tcp.read(&mut [0; 4096]).unwrap() > 0);
+        tcp.write_all(b"HTTP/1.1 429 Too Many Requests\r\nretry-after: 1\r\ncontent-length: 0\r\n\r\n").unwrap();
+    });
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("kubeconfig");
+    std::fs::write(&file, config.to_string()).unwrap();
+    let client = connect(&Access::Kubeconfig { file, context: None }).await.unwrap();
+    let (api, sent) = (ApiClient::new(client.clone(), Duration::from_secs(30)), Instant::now());
+    let request = http::Request::get("/version").body(Vec::new()).unwrap();
+    assert!(api.send(client.request_text(request)).await.is_err());
+    assert!(sent.elapsed() >= Duration::from_secs(1));
+}

@@ -51,10 +51,12 @@ pub(super) fn is_terminating(pod: &Pod) -> bool {
 
 /// Returns whether a container of a deleted pod ended by SIGKILL, and not for lack of memory, or outlasted its grace
 /// period. Then the kubelet signals its first process, such as Spark's JVM, whose orderly exit kills the others.
-pub(super) fn was_killed(pod: &Pod) -> bool {
-    // The kubelet's own, final deletion has no grace period, and moves the timestamp.
-    let deadline =
-        pod.metadata.deletion_timestamp.as_ref().filter(|_| pod.metadata.deletion_grace_period_seconds > Some(0));
+/// `before` is the pod as it was last seen.
+pub(super) fn was_killed(pod: &Pod, before: Option<&Pod>) -> bool {
+    // Later deletions move the timestamp: the kubelet's, which has no grace period, and the agent's cleanup.
+    let has_ended = |pod: &Pod| matches!(phase(pod), "Succeeded" | "Failed");
+    let is_own_deadline = pod.metadata.deletion_grace_period_seconds > Some(0) && !before.is_some_and(has_ended);
+    let deadline = pod.metadata.deletion_timestamp.as_ref().filter(|_| is_own_deadline);
     let mut ends = containers(pod).filter_map(|container| container.state.as_ref()?.terminated.as_ref());
     is_terminating(pod)
         && ends.any(|end| {

@@ -109,7 +109,7 @@ impl AttemptEntry {
     /// Takes the last state of a pod whose object is gone.
     fn depart(&mut self, pod: Option<&Pod>) {
         let Some(pod) = pod else { return };
-        self.killed.extend(pod.metadata.uid.clone().filter(|_| was_killed(pod)));
+        self.killed.extend(pod.metadata.uid.clone().filter(|_| was_killed(pod, Some(pod))));
         match DepartedPod::of(pod) {
             Some(departed) if self.departed.contains(&departed) => {}
             Some(departed) => self.departed.push(departed),
@@ -220,7 +220,8 @@ impl ObservedObjects {
             ObservedObject::Pod(pod) => {
                 let name = pod.metadata.name.clone().unwrap_or_default();
                 let uid = pod.metadata.uid.clone();
-                entry.killed.extend(uid.clone().filter(|_| was_killed(&pod)));
+                let before = entry.objects.pods.get(&name).filter(|before| before.metadata.uid == uid);
+                entry.killed.extend(uid.clone().filter(|_| was_killed(&pod, before)));
                 let before = entry.objects.pods.insert(name, *pod);
                 entry.depart(before.filter(|before| before.metadata.uid != uid).as_ref());
             }
@@ -366,11 +367,13 @@ mod tests {
         let attempt: AttemptId = "00000000-0000-0000-0000-000000000001-1".parse().unwrap();
         let was_killed = |finished: &str| {
             let seen = ObservedObjects::default();
-            for (deleted, grace) in [("2026-01-01T00:02:00Z", 120), ("2026-01-01T00:00:00Z", 0)] {
+            for (deleted, grace) in
+                [("2026-01-01T00:02:00Z", 120), ("2026-01-01T00:00:01Z", 1), ("2026-01-01T00:00:00Z", 0)]
+            {
                 let end = json!({"terminated": {"exitCode": 143, "finishedAt": finished}});
                 let pod = json!({
                     "metadata": {"name": "p", "uid": "u", "deletionTimestamp": deleted, "deletionGracePeriodSeconds": grace},
-                    "status": {"containerStatuses": [{"name": "c", "state": end}]},
+                    "status": {"phase": "Failed", "containerStatuses": [{"name": "c", "state": end}]},
                 });
                 seen.put(attempt, ObservedObject::Pod(Box::new(trimmed(serde_json::from_value(pod).unwrap()))));
             }

@@ -37,8 +37,6 @@ impl Default for Writer {
 pub struct FieldsWriter {
     /// The position of the count.
     at: usize,
-    /// True if the count has a byte of its own.
-    is_wide: bool,
     count: u8,
 }
 
@@ -106,9 +104,9 @@ impl Writer {
     #[inline]
     pub fn fields(&mut self, most: usize) -> FieldsWriter {
         assert!(most <= usize::from(u8::MAX), "a struct has at most 255 fields");
-        let (at, is_wide) = (self.cbor.writer().0.len(), most > MAX_NARROW);
-        self.cbor.writer_mut().0.extend_from_slice(if is_wide { &[WIDE_MAP, 0] } else { &[MAP] });
-        FieldsWriter { at, is_wide, count: 0 }
+        let at = self.cbor.writer().0.len();
+        self.cbor.writer_mut().0.push(MAP);
+        FieldsWriter { at, count: 0 }
     }
 
     /// Encodes a variant without content.
@@ -181,8 +179,9 @@ impl FieldsWriter {
     #[inline]
     pub fn end(self, to: &mut Writer) {
         let Buffer(bytes) = to.cbor.writer_mut();
-        if self.is_wide {
-            bytes[self.at + 1] = self.count;
+        // The head depends on the written fields alone, so that a new field does not change the bytes of old values.
+        if usize::from(self.count) > MAX_NARROW {
+            bytes.splice(self.at..=self.at, [WIDE_MAP, self.count]);
         } else {
             bytes[self.at] |= self.count;
         }

@@ -36,6 +36,20 @@ pub struct TlsFiles {
     /// The CAs of client certificates.
     #[serde(default, rename = "clientCA")]
     pub client_ca: Option<PathBuf>,
+    /// The API server that serves Tidewater as an APIService.
+    #[serde(default)]
+    pub hub: Option<Hub>,
+}
+
+/// An API server whose users and decisions are trusted.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Hub {
+    /// The CAs of its aggregator's client certificate: its `--requestheader-client-ca-file`.
+    #[serde(rename = "clientCA")]
+    pub client_ca: PathBuf,
+    /// The common names that this certificate may have: its `--requestheader-allowed-names`.
+    pub names: BTreeSet<String>,
 }
 
 /// An OpenID Connect issuer.
@@ -101,10 +115,14 @@ impl Config {
         let parsed = serde_saphyr::from_str::<Self>(&crate::read(file)?);
         let mut config = parsed.map_err(|error| AccessError::of_file(file, error.without_snippet()))?;
         config.check().map_err(|problem| AccessError::of_file(file, problem))?;
-        let tls = config
-            .tls
-            .iter_mut()
-            .flat_map(|tls| [Some(&mut tls.certificate), Some(&mut tls.key), tls.client_ca.as_mut()]);
+        let tls = config.tls.iter_mut().flat_map(|tls| {
+            [
+                Some(&mut tls.certificate),
+                Some(&mut tls.key),
+                tls.client_ca.as_mut(),
+                tls.hub.as_mut().map(|hub| &mut hub.client_ca),
+            ]
+        });
         let issuers = config
             .issuers
             .iter_mut()
@@ -121,6 +139,9 @@ impl Config {
         }
         if self.issuers.is_empty() && self.tls.as_ref().is_none_or(|tls| tls.client_ca.is_none()) {
             return Err("nobody could sign in: set issuers or tls.clientCA".into());
+        }
+        if self.tls.iter().flat_map(|tls| &tls.hub).any(|hub| hub.names.is_empty()) {
+            return Err("tls.hub.names: it is empty: list the common name of the aggregator's certificate".into());
         }
         let Limits { requests_per_second, bytes_per_second, connections, .. } = self.limits;
         if requests_per_second == 0 || bytes_per_second.0 == 0 || connections == 0 {

@@ -1,13 +1,16 @@
 //! The API's side of HTTPS: certificates that are read again when they change, and client certificates.
 
+use std::path::Path;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use protocol::access::{Principal, is_subject_name};
+use rustls::crypto::CryptoProvider;
 use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
 use rustls::{RootCertStore, ServerConfig};
 use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use tokio_rustls::TlsAcceptor;
 use x509_parser::extensions::GeneralName;
 
@@ -22,11 +25,30 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub struct ServerTls {
     files: TlsFiles,
-    current: RwLock<Arc<ServerConfig>>,
+    current: RwLock<Arc<Loaded>>,
 }
 
-/// The texts of the certificate, the key and the clients' CAs.
-type Contents = (String, String, Option<String>);
+#[derive(Debug)]
+struct Loaded {
+    config: Arc<ServerConfig>,
+    /// The handshake accepts the CAs of both users and the hub. These tell them apart.
+    of_users: Option<Verifier>,
+    of_hub: Option<Verifier>,
+}
+
+type Verifier = Arc<dyn ClientCertVerifier>;
+
+/// The owner of a client certificate.
+#[derive(Debug)]
+pub enum CertificateOwner {
+    /// A user.
+    User(Verified),
+    /// The hub's aggregator, which names a user in each request.
+    Hub(Verified),
+}
+
+/// The texts of the certificate, the key, and the CAs of users and of the hub.
+type Contents = (String, String, [Option<String>; 2]);
 
 impl ServerTls {
     /// Reads the files.
@@ -39,7 +61,25 @@ impl ServerTls {
 
     /// Returns the acceptor for a new connection.
     pub fn acceptor(&self) -> TlsAcceptor {
-        self.current.read().unwrap_or_else(PoisonError::into_inner).clone().into()
+        self.loaded().config.clone().into()
+    }
+
+    fn loaded(&self) -> Arc<Loaded> {
+        self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Returns the owner of the certificates that a handshake has accepted.
+    pub fn owner_of(&self, chain: &[CertificateDer<'_>]) -> Option<CertificateOwner> {
+        let ((own, rest), loaded) = (chain.split_first()?, self.loaded());
+        let verified = user_of(own)?;
+        let Some(hub) = &self.files.hub else { return Some(CertificateOwner::User(verified)) };
+        let accepts = |verifier: &Option<Verifier>| {
+            verifier.as_ref().is_some_and(|verifier| verifier.verify_client_cert(own, rest, UnixTime::now()).is_ok())
+        };
+        if hub.names.contains(&verified.user.name) && accepts(&loaded.of_hub) {
+            return Some(CertificateOwner::Hub(verified));
+        }
+        accepts(&loaded.of_users).then_some(CertificateOwner::User(verified))
     }
 
     /// Reads the files again whenever they change. Invalid ones, such as a new key beside the old certificate,
@@ -60,30 +100,37 @@ impl ServerTls {
     }
 }
 
-fn contents(files: &TlsFiles) -> Result<Contents, AccessError> {
-    Ok((
-        crate::read(&files.certificate)?,
-        crate::read(&files.key)?,
-        files.client_ca.as_deref().map(crate::read).transpose()?,
-    ))
+fn ca_files(files: &TlsFiles) -> [Option<&Path>; 2] {
+    [files.client_ca.as_deref(), files.hub.as_ref().map(|hub| &*hub.client_ca)]
 }
 
-fn config(files: &TlsFiles, (certificate, key, client_ca): &Contents) -> Result<Arc<ServerConfig>, AccessError> {
+fn contents(files: &TlsFiles) -> Result<Contents, AccessError> {
+    let [of_users, of_hub] = ca_files(files).map(|file| file.map(crate::read).transpose());
+    Ok((crate::read(&files.certificate)?, crate::read(&files.key)?, [of_users?, of_hub?]))
+}
+
+/// Returns a verifier for the CAs of these files and their texts, or `None` if there are none.
+fn verifier(cas: &[Option<(&Path, &str)>], provider: &Arc<CryptoProvider>) -> Result<Option<Verifier>, AccessError> {
+    let Some((first, _)) = cas.iter().flatten().next() else { return Ok(None) };
+    let mut roots = RootCertStore::empty();
+    for (file, pem) in cas.iter().flatten() {
+        roots.add_parsable_certificates(certificates(pem).map_err(|cause| AccessError::of_file(file, cause))?);
+    }
+    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone());
+    verifier.allow_unauthenticated().build().map(Some).map_err(|cause| AccessError::of_file(first, cause))
+}
+
+fn config(files: &TlsFiles, (certificate, key, texts): &Contents) -> Result<Arc<Loaded>, AccessError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let verifier = match files.client_ca.as_ref().zip(client_ca.as_ref()) {
-        Some((file, pem)) => {
-            let mut roots = RootCertStore::empty();
-            roots.add_parsable_certificates(certificates(pem).map_err(|cause| AccessError::of_file(file, cause))?);
-            let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone());
-            verifier.allow_unauthenticated().build().map_err(|cause| AccessError::of_file(file, cause))?
-        }
-        None => WebPkiClientVerifier::no_client_auth(),
-    };
+    let cas = [0, 1].map(|index| ca_files(files)[index].zip(texts[index].as_deref()));
+    let (of_users, of_hub) = (verifier(&cas[..1], &provider)?, verifier(&cas[1..], &provider)?);
+    let verifier = verifier(&cas, &provider)?.unwrap_or_else(WebPkiClientVerifier::no_client_auth);
     let chain = certificates(certificate).map_err(|cause| AccessError::of_file(&files.certificate, cause))?;
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|cause| AccessError::of_file(&files.key, cause))?;
     let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let config = config.and_then(|config| config.with_client_cert_verifier(verifier).with_single_cert(chain, key));
-    config.map(Arc::new).map_err(|cause| AccessError::of_file(&files.key, cause))
+    let config = config.map(Arc::new).map_err(|cause| AccessError::of_file(&files.key, cause))?;
+    Ok(Arc::new(Loaded { config, of_users, of_hub }))
 }
 
 /// Returns the user of a verified client certificate: its common name, with its organisations as groups.

@@ -7,8 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use access::Verified;
-use access::tls::{ServerTls, user_of};
+use access::tls::{CertificateOwner, ServerTls};
 use axum::Router;
 use axum::http::Request;
 use hyper::body::Incoming;
@@ -31,8 +30,8 @@ pub struct Peer {
     pub on_loopback: bool,
     /// True if the connection is encrypted.
     pub is_tls: bool,
-    /// The user of its certificate.
-    pub user: Option<Arc<Verified>>,
+    /// The owner of its certificate.
+    pub owner: Option<Arc<CertificateOwner>>,
 }
 
 /// Limits on connections.
@@ -111,7 +110,7 @@ async fn handle(
     places: (OwnedSemaphorePermit, CountedConnection),
 ) {
     let on_loopback = socket.local_addr().is_ok_and(|at| at.ip().to_canonical().is_loopback());
-    let peer = Peer { address: places.1.address, on_loopback, is_tls: false, user: None };
+    let peer = Peer { address: places.1.address, on_loopback, is_tls: false, owner: None };
     let Some(tls) = tls else { return speak_http(socket, peer, router, idle, stop).await };
     // The port also takes plain HTTP, for loopback and to tell others to use HTTPS.
     let mut first = [0];
@@ -123,8 +122,8 @@ async fn handle(
     }
     let handshake = Box::pin(tokio::time::timeout(idle, tls.acceptor().accept(socket)));
     let Some(Ok(Ok(stream))) = stop.run_until_cancelled(handshake).await else { return };
-    let user = stream.get_ref().1.peer_certificates().and_then(|chain| user_of(chain.first()?)).map(Arc::new);
-    Box::pin(speak_http(stream, Peer { is_tls: true, user, ..peer }, router, idle, stop)).await;
+    let owner = stream.get_ref().1.peer_certificates().and_then(|chain| tls.owner_of(chain)).map(Arc::new);
+    Box::pin(speak_http(stream, Peer { is_tls: true, owner, ..peer }, router, idle, stop)).await;
 }
 
 async fn speak_http(

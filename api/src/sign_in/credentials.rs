@@ -1,6 +1,7 @@
 //! Finds the user behind a request's bearer token, client certificate or session cookie, in this order.
 
 use access::issuer::Rejection;
+use access::tls::CertificateOwner;
 use access::{Verified, secret};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
@@ -8,7 +9,7 @@ use engine::State;
 use engine::access::Caller;
 use protocol::access::Principal;
 
-use super::{Gate, lock, web};
+use super::{Gate, hub, lock, web};
 use crate::errors::ApiError;
 use crate::server::Peer;
 
@@ -22,6 +23,8 @@ pub(super) struct Credential {
     pub expires: u64,
     /// The hash of its signed part, if it is an ID token.
     pub id_token: Option<String>,
+    /// True if the hub has passed the request on.
+    pub is_of_hub: bool,
 }
 
 /// Returns true if a request has a token that a newer state could know.
@@ -42,6 +45,17 @@ fn rejected(why: impl std::fmt::Display) -> ApiError {
 
 impl Gate {
     pub(super) fn authenticate(&self, request: &Parts, state: &State) -> Result<Credential, ApiError> {
+        let owner = request.extensions.get::<Peer>().and_then(|peer| peer.owner.as_deref());
+        let unexpired = |verified: Verified| {
+            (access::now() < verified.expires)
+                .then_some(verified)
+                .ok_or_else(|| rejected("the certificate has expired"))
+        };
+        if let Some(CertificateOwner::Hub(aggregator)) = owner {
+            let mut credential = self.credential(unexpired(hub::user(request, aggregator)?)?);
+            (credential.caller.user.is_admin, credential.is_of_hub) = (true, true);
+            return Ok(credential);
+        }
         if request.headers.contains_key(header::AUTHORIZATION) {
             let token = bearer(&request.headers).ok_or_else(|| rejected("it is not a bearer token"))?;
             return match secret::token_name(token) {
@@ -49,11 +63,8 @@ impl Gate {
                 None => self.id_token(token),
             };
         }
-        if let Some(verified) = request.extensions.get::<Peer>().and_then(|peer| peer.user.as_deref()) {
-            let is_valid = access::now() < verified.expires;
-            return is_valid
-                .then(|| self.credential(verified.clone()))
-                .ok_or_else(|| rejected("the certificate has expired"));
+        if let Some(CertificateOwner::User(verified)) = owner {
+            return Ok(self.credential(unexpired(verified.clone())?));
         }
         match web::session_cookie(request) {
             Some(token) => self.id_token(&token),
@@ -98,7 +109,7 @@ impl Gate {
     fn credential(&self, Verified { user, expires }: Verified) -> Credential {
         let max_queued = self.config.limits.queued_workloads;
         let caller = Caller { user: self.with_admin(user), creators: vec![], token: None, max_queued };
-        Credential { caller, expires, id_token: None }
+        Credential { caller, expires, id_token: None, is_of_hub: false }
     }
 
     /// Sets whether the access file makes a user an admin now.

@@ -17,6 +17,7 @@ use protocol::ids::Namespace;
 
 use super::audit::Entry;
 use super::credentials::{Credential, has_stored_token};
+use super::hub::HubScope;
 use super::session::{Session, needs_no_state};
 use super::snapshot::Snapshot;
 use super::{Gate, lock, web};
@@ -96,6 +97,10 @@ impl Gate {
         let (credential, mut snapshot) = self.identify(api, request, entry).await?;
         entry.set_user(&credential.caller);
         let permit = self.permit(credential.caller.account(), entry)?;
+        // Its sender expects fewer rights than its own, as Flux does for a tenant's repository.
+        if request.headers.contains_key("impersonate-user") {
+            return Err(ApiError::Forbidden("impersonation is not supported: use that user's own token".into()));
+        }
         if !snapshot.is_trusted() && !needs_no_state(&credential.caller) {
             snapshot = self.confirmed(api).await.map_err(|_| {
                 ApiError::Unavailable(
@@ -104,16 +109,18 @@ impl Gate {
             })?;
         }
         let mut rights = snapshot.state.access.rights(&credential.caller);
-        if let Some((route, namespace)) = route {
-            let namespace = namespace.map(Namespace::new).transpose()?;
-            if let Err(refusal) = authorize(route, namespace.as_ref(), &rights, &snapshot.state.pools) {
-                // The binding may just have been created through another replica.
-                snapshot = self.confirmed(api).await.map_err(|_| refusal)?;
-                rights = snapshot.state.access.rights(&credential.caller);
-                authorize(route, namespace.as_ref(), &rights, &snapshot.state.pools)?;
-            }
+        let (route, namespace) = route.unzip();
+        let namespace = namespace.flatten().map(Namespace::new).transpose()?;
+        if let Some(route) = route
+            && let Err(refusal) = authorize(route, namespace.as_ref(), &rights, &snapshot.state.pools)
+        {
+            // The binding may just have been created through another replica.
+            snapshot = self.confirmed(api).await.map_err(|_| refusal)?;
+            rights = snapshot.state.access.rights(&credential.caller);
+            authorize(route, namespace.as_ref(), &rights, &snapshot.state.pools)?;
         }
-        let session = Session::new(self, credential, rights, &snapshot, permit);
+        let hub_scope = credential.is_of_hub.then(|| HubScope::of(route, namespace));
+        let session = Session::new(self, credential, rights, &snapshot, permit, hub_scope);
         session.check(&snapshot.state)?;
         Ok(Some(Arc::new(session)))
     }

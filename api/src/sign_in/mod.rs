@@ -4,6 +4,7 @@
 pub(crate) mod audit;
 mod credentials;
 pub(crate) mod guard;
+mod hub;
 pub(crate) mod identity;
 mod session;
 mod snapshot;

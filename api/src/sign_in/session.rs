@@ -13,6 +13,7 @@ use protocol::ids::{LogIndex, Namespace, PoolName};
 
 use super::audit::Notes;
 use super::credentials::Credential;
+use super::hub::HubScope;
 use super::snapshot::Snapshot;
 use super::{Gate, lock};
 use crate::Api;
@@ -26,6 +27,7 @@ pub struct Session {
     pub rights: Rights,
     pub(super) gate: Arc<Gate>,
     pub(super) sees_all: bool,
+    hub_scope: Option<HubScope>,
     pub(super) expires: u64,
     pub(super) id_token: Option<String>,
     pub(super) permit: Permit,
@@ -42,10 +44,15 @@ impl Session {
         rights: Rights,
         snapshot: &Snapshot,
         permit: Permit,
+        hub_scope: Option<HubScope>,
     ) -> Self {
-        let (Credential { caller, expires, id_token }, state) = (credential, &snapshot.state);
+        let (Credential { caller, expires, id_token, .. }, state) = (credential, &snapshot.state);
         Self {
-            sees_all: rights.allow(Role::Viewer, Target::Everything, &state.pools),
+            sees_all: match &hub_scope {
+                Some(scope) => *scope == HubScope::All,
+                None => rights.allow(Role::Viewer, Target::Everything, &state.pools),
+            },
+            hub_scope,
             caller: Arc::new(caller),
             rights,
             gate: gate.clone(),
@@ -60,7 +67,15 @@ impl Session {
 
     /// Returns true if the user may see the workloads of this namespace and pool.
     pub fn sees_in(&self, pools: &Pools, namespace: &Namespace, pool: Option<&PoolName>) -> bool {
-        self.sees_all || self.rights.allow(Role::Viewer, Target::Workload(namespace, pool), pools)
+        match &self.hub_scope {
+            Some(scope) => scope.includes(namespace),
+            None => self.sees_all || self.rights.allow(Role::Viewer, Target::Workload(namespace, pool), pools),
+        }
+    }
+
+    /// Returns true if the hub has passed the request on.
+    pub fn is_of_hub(&self) -> bool {
+        self.hub_scope.is_some()
     }
 
     /// Returns true if the user may see a workload.

@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, HashSet};
 use coordinator::handle::{Consistency, ViewCopy};
 use engine::level::Level;
 use manifest::{Digests, Entry, NamePrefix};
-use protocol::api::{API_VERSION, WorkloadObject};
+use protocol::api::{API_VERSION, ClientMetadata, WorkloadObject};
 use protocol::ids::{Namespace, PoolName, Uid, WorkloadKey};
 use protocol::sku::Sku;
 use protocol::workload::{QUEUE_LABEL, SpecError, WorkloadSpec};
@@ -64,6 +64,7 @@ impl Admission {
             faults = manifest::problems(spec);
         }
         faults.extend(issuer::token_problem(&self.api, spec));
+        faults.extend(workload.metadata.of_client().iter().flat_map(ClientMetadata::problems));
         faults.extend(namespace_problem(&key.namespace));
         if !faults.is_empty() {
             return Err(ApiError::Invalid { kind: "Workload", name: key.to_string(), faults });

@@ -2,12 +2,14 @@
 //! stored on disk. It is loaded on another thread, and then looks like any other workload.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use coordinator::handle::{Consistency, Handle, View};
 use engine::State;
 use engine::reasons::Waiting;
 use engine::state::{Workload, WorkloadRecord};
-use protocol::ids::{Region, Uid, WorkloadKey};
+use protocol::api::ClientMetadata;
+use protocol::ids::{LogIndex, Region, Uid, WorkloadKey};
 
 use super::Api;
 use super::errors::ApiError;
@@ -30,6 +32,8 @@ pub enum FoundWorkload {
         number: u64,
         /// The region of the cluster of its last attempt.
         region: Option<Region>,
+        /// Its version and metadata, if these have changed since it was archived.
+        relabelled: Option<(LogIndex, Arc<ClientMetadata>)>,
     },
 }
 
@@ -40,7 +44,11 @@ impl FoundWorkload {
             WorkloadRecord::InMemory(workload) => Self::Copied(Box::new(WorkloadCopy::of(view, workload, waiting))),
             WorkloadRecord::Archived(_, archived) => {
                 let cluster = archived.cluster().and_then(|cluster| view.state.clusters.get(cluster));
-                Self::Archived { number: archived.number, region: cluster.map(|cluster| cluster.info.region.clone()) }
+                Self::Archived {
+                    number: archived.number,
+                    region: cluster.map(|cluster| cluster.info.region.clone()),
+                    relabelled: archived.metadata.clone().map(|metadata| (archived.version, metadata)),
+                }
             }
         }
     }
@@ -73,7 +81,13 @@ pub async fn load(handle: &Handle, found: Vec<FoundWorkload>) -> Result<Vec<Opti
     let mut archived = archived.into_iter();
     let copies = found.into_iter().map(|found| match found {
         FoundWorkload::Copied(copy) => Some(*copy),
-        FoundWorkload::Archived { region, .. } => Some(WorkloadCopy::archived(archived.next()??, region)),
+        FoundWorkload::Archived { region, relabelled, .. } => {
+            let mut workload = archived.next()??;
+            if let Some((version, metadata)) = relabelled {
+                (workload.version, workload.metadata) = (version, Some(metadata));
+            }
+            Some(WorkloadCopy::archived(Arc::new(workload), region))
+        }
     });
     Ok(copies.collect())
 }
@@ -85,13 +99,7 @@ impl Api {
     /// # Errors
     /// [`ApiError::Unavailable`] if the archive can't be read.
     pub async fn load_workloads(&self, found: Vec<FoundWorkload>) -> Result<Vec<WorkloadCopy>, ApiError> {
-        let tenant = self.tenant();
-        Ok(load(self.handle(), found)
-            .await?
-            .into_iter()
-            .flatten()
-            .map(|copy| copy.shown_to(tenant.as_deref()))
-            .collect())
+        Ok(load(self.handle(), found).await?.into_iter().flatten().map(|copy| copy.shown_to(self)).collect())
     }
 
     /// Calls `look` with a workload, archived or not. Returns `None` if there is none that the user may see.
@@ -114,7 +122,8 @@ impl Api {
             Some(Ok(looked)) => return Ok(Some(looked)),
             Some(Err(number)) => number,
         };
-        let Some(copy) = self.load_workloads(vec![FoundWorkload::Archived { number, region: None }]).await?.pop()
+        let Some(copy) =
+            self.load_workloads(vec![FoundWorkload::Archived { number, region: None, relabelled: None }]).await?.pop()
         else {
             return Ok(None);
         };
@@ -140,7 +149,7 @@ impl Api {
                 return self.compute(look).await;
             }
         };
-        let found = FoundWorkload::Archived { number, region: None };
+        let found = FoundWorkload::Archived { number, region: None, relabelled: None };
         let Some(archived) = self.load_workloads(vec![found]).await?.pop() else { return Ok(None) };
         self.compute(move || Some(look(&copy.view(), &archived.workload))).await
     }

@@ -100,6 +100,11 @@ impl RequestBody {
         self.up_to(MAX_LIST_BYTES)
     }
 
+    /// Returns the body, whatever its content type.
+    pub(crate) fn bytes(&self) -> Result<&[u8], ApiError> {
+        self.up_to(MAX_BODY)
+    }
+
     pub(crate) fn contains(&self, part: &str) -> bool {
         self.text().is_some_and(|text| text.contains(part))
     }

@@ -94,10 +94,11 @@ fn check(
     for (index, mut entry) in list.into_iter().enumerate() {
         let namespace = namespace.as_ref().or(entry.workload.metadata.namespace.as_ref()).unwrap_or(&default).clone();
         let checked = admission.admit(&mut entry, namespace.clone());
+        let metadata = entry.workload.metadata.of_client().map(Arc::new);
         let (name, warnings) = (entry.workload.metadata.name, entry.warnings);
         let mut result = SubmissionResult { namespace, name, code: 0, uid: None, error: None, warnings, object: None };
         match checked {
-            Ok((key, uid)) => items.push(Submission { key, uid, spec: Arc::new(entry.workload.spec) }),
+            Ok((key, uid)) => items.push(Submission { key, uid, spec: Arc::new(entry.workload.spec), metadata }),
             Err(error) if atomic => return Err(error.in_list(index)),
             Err(error) => reject(&mut result, &error),
         }
@@ -165,12 +166,12 @@ async fn load_objects(
     let found: Vec<_> = api.compute(move || wanted.iter().map(find).collect()).await?;
     let exists: Vec<bool> = found.iter().map(Option::is_some).collect();
     let mut copies = archive::load(api.handle(), found.into_iter().flatten().collect()).await?.into_iter();
-    let tenant = api.tenant();
+    let reader = api.clone();
     let object = move |(item, exists): (&Submission, bool)| {
         let copy = if exists { copies.next().flatten() } else { None };
         let mut object = copy.map_or_else(
             || objects::without_status(&item.key, item.uid, &item.spec),
-            |copy| copy.shown_to(tenant.as_deref()).object(),
+            |copy| copy.shown_to(&reader).object(),
         );
         dry_run.strip_version(&mut object.metadata);
         object

@@ -20,7 +20,7 @@ pub struct DryRun(bool);
 
 impl DryRun {
     /// Parses the values of `dryRun`.
-    fn read<'a>(values: impl IntoIterator<Item = &'a str>) -> Result<Self, ApiError> {
+    pub(crate) fn read<'a>(values: impl IntoIterator<Item = &'a str>) -> Result<Self, ApiError> {
         let mut dry_run = DryRun(false);
         for value in values {
             if value != "All" {

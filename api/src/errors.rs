@@ -66,6 +66,18 @@ pub enum ApiError {
         /// The error that it would have got alone.
         cause: Box<ApiError>,
     },
+    /// An error in the words of Kubernetes, which also names its object in the details.
+    #[error("{cause}")]
+    OfObject {
+        /// The object's API group.
+        group: &'static str,
+        /// Its resource, such as `workloads`.
+        resource: &'static str,
+        /// Its name.
+        name: String,
+        /// The error.
+        cause: Box<ApiError>,
+    },
     /// Too many requests are being handled.
     #[error("{0}")]
     Overloaded(String),
@@ -86,7 +98,7 @@ impl ApiError {
     /// Returns the HTTP status code and the reason in Kubernetes' terms.
     pub fn code(&self) -> (StatusCode, &'static str) {
         match self {
-            ApiError::InList { cause, .. } => cause.code(),
+            ApiError::InList { cause, .. } | ApiError::OfObject { cause, .. } => cause.code(),
             ApiError::Malformed(_) => (StatusCode::BAD_REQUEST, "BadRequest"),
             ApiError::Unauthenticated(_) => (StatusCode::UNAUTHORIZED, "Unauthorized"),
             ApiError::Forbidden(_) => (StatusCode::FORBIDDEN, "Forbidden"),
@@ -112,7 +124,7 @@ impl ApiError {
             *name = key.to_string();
         }
         if let ApiError::Invalid { kind, name, .. } = &mut self {
-            match command {
+            match command.action() {
                 Command::Submit { key, .. } => *name = key.to_string(),
                 Command::SetPool { name: pool, .. } => *name = pool.to_string(),
                 Command::SetOwnershipRule { owner, .. } => (*kind, *name) = (OWNERSHIP_KIND, owner.to_string()),
@@ -145,7 +157,12 @@ impl ApiError {
     fn body(&self) -> StatusBody {
         let details = match self {
             ApiError::InList { cause, .. } => cause.body().details,
+            ApiError::OfObject { group, resource, name, cause } => {
+                let plain = Details { group, kind: resource, name: name.clone(), causes: vec![] };
+                Some(cause.body().details.map_or(plain, |details| Details { group, ..details }))
+            }
             ApiError::Invalid { kind, name, faults } => Some(Details {
+                group: "",
                 kind,
                 name: name.clone(),
                 causes: faults
@@ -170,8 +187,12 @@ struct StatusBody {
 
 #[derive(Serialize)]
 struct Details {
+    #[serde(skip_serializing_if = "str::is_empty")]
+    group: &'static str,
     kind: &'static str,
+    #[serde(skip_serializing_if = "String::is_empty")]
     name: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     causes: Vec<Cause>,
 }
 

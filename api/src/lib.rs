@@ -2,8 +2,8 @@
 //! to every request. Handlers read and change the federation only through [`Handle`]. The only
 //! state of their own is a buffer of recent events for watches, and a few caches.
 //!
-//! The API follows the conventions of Kubernetes where there are any. Requests are JSON or YAML,
-//! responses JSON. `routes` has the role that each route needs, and `sign_in` enforces it.
+//! Requests are JSON or YAML, responses JSON. `kubernetes` answers the clients of Kubernetes, on the same
+//! paths. `routes` has the role that each route needs, and `sign_in` enforces it.
 
 mod admission;
 pub mod archive;
@@ -12,6 +12,7 @@ pub mod backup;
 pub mod body;
 mod bulk;
 pub mod capacity;
+pub mod client;
 pub mod clusters;
 pub mod config;
 pub mod cordons;
@@ -23,6 +24,7 @@ mod forecast;
 pub mod forget;
 pub mod health;
 pub mod issuer;
+mod kubernetes;
 pub mod listing;
 pub mod logs;
 pub mod metrics;
@@ -60,6 +62,7 @@ use protocol::workload::DefaultRequests;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
+use self::client::Client;
 use self::errors::ApiError;
 use self::metrics::HttpMetrics;
 use self::reasons::Reasons;
@@ -110,15 +113,15 @@ impl Default for Settings {
     }
 }
 
-/// State that all handlers share, and the session of one request. It is cheap to clone.
+/// State that all handlers share, and the session and client of one request. It is cheap to clone.
 #[derive(Clone)]
-pub struct Api(Arc<Inner>, Option<Arc<Session>>);
+pub struct Api(Arc<Inner>, Option<Arc<Session>>, Client);
 
 impl FromRequestParts<Api> for Api {
     type Rejection = std::convert::Infallible;
 
     async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self, Self::Rejection> {
-        Ok(Self(api.0.clone(), parts.extensions.get().cloned()))
+        Ok(Self(api.0.clone(), parts.extensions.get().cloned(), Client::of(parts)))
     }
 }
 
@@ -149,7 +152,7 @@ impl Api {
             pages: crate::pages::PageCache::default(),
             dashboard_permits: dashboard::DashboardPermits::default(),
         };
-        let api = Self(Arc::new(inner), None);
+        let api = Self(Arc::new(inner), None, Client::Other);
         if let Some(gate) = &api.settings().gate {
             tokio::spawn(gate.clone().follow(api.clone()));
         }
@@ -158,6 +161,11 @@ impl Api {
 
     fn routes(&self) -> &RouteTable {
         &self.0.routes
+    }
+
+    /// Returns the kind of program that has sent the request.
+    pub fn client(&self) -> Client {
+        self.2
     }
 
     /// Returns the handle to the coordinator.

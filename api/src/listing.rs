@@ -3,8 +3,6 @@
 //! A whole list is a single read, because it shows one version. A page is made of several reads of
 //! a few hundred workloads each, so that even large pages don't block the core's thread.
 
-use std::time::Duration;
-
 use axum::Json;
 use axum::extract::{Path, Query};
 use axum::response::{IntoResponse, Response};
@@ -18,12 +16,12 @@ use super::errors::ApiError;
 use super::objects::WorkloadCopy;
 use super::paging::{Page, Remainder};
 use super::params::Params;
-use super::watch::{self, WatchStart, WorkloadFilter};
+use super::watch::{self, PlainEvents, WatchStart, WorkloadFilter};
 use super::workloads::parse_key;
 use coordinator::handle::Consistency;
 
 /// The number of workloads that one read copies for a page.
-const BATCH_SIZE: usize = 250;
+pub(crate) const BATCH_SIZE: usize = 250;
 
 /// `GET /apis/tidewater.dev/v1/workloads`
 pub async fn list_all(api: Api, Query(params): Query<Params>) -> Result<Response, ApiError> {
@@ -54,7 +52,7 @@ async fn list_or_watch(api: Api, namespace: Option<Namespace>, params: Params) -
                 .into(),
         ));
     }
-    let timeout = params.parsed::<u64>("timeoutSeconds")?.map(Duration::from_secs);
+    let timeout = params.timeout()?;
     // As in Kubernetes, a watch without a version, or from version 0, begins with the current
     // objects.
     let start = match params.parsed::<u64>("resourceVersion")?.filter(|v| *v > 0) {
@@ -66,7 +64,7 @@ async fn list_or_watch(api: Api, namespace: Option<Namespace>, params: Params) -
             WatchStart::With(lines, version)
         }
     };
-    watch::respond(api, filter, start, timeout).await
+    watch::respond(api, filter, start, timeout, Box::new(PlainEvents)).await
 }
 
 const KIND: &str = "WorkloadList";
@@ -84,7 +82,7 @@ fn list_name(filter: &WorkloadFilter) -> String {
     }
 }
 
-async fn read_all(
+pub(crate) async fn read_all(
     api: &Api,
     filter: WorkloadFilter,
     consistency: Consistency,
@@ -99,14 +97,14 @@ async fn read_all(
 }
 
 /// The workloads that one read copied for a page.
-struct Batch {
-    found: Vec<FoundWorkload>,
-    last: Option<WorkloadKey>,
+pub(crate) struct Batch {
+    pub found: Vec<FoundWorkload>,
+    pub last: Option<WorkloadKey>,
     /// Whether there are more after these.
-    more: bool,
+    pub more: bool,
     /// The number of workloads in the namespace, or in all.
-    count: u64,
-    version: LogIndex,
+    pub count: u64,
+    pub version: LogIndex,
 }
 
 async fn read_page(
@@ -154,7 +152,7 @@ async fn joined(
     converting.await.map_err(|cause| ApiError::Unavailable(cause.to_string()))?
 }
 
-async fn read_batch(
+pub(crate) async fn read_batch(
     api: &Api,
     filter: WorkloadFilter,
     after: Option<WorkloadKey>,

@@ -36,11 +36,11 @@ enum LogSource {
 
 /// The parameters of a request.
 #[derive(Debug, Clone, Copy)]
-struct LogRequest {
+pub(crate) struct LogRequest {
     /// `None` selects the last attempt.
-    attempt: Option<AttemptNumber>,
-    worker: Option<u32>,
-    follow: bool,
+    pub attempt: Option<AttemptNumber>,
+    pub worker: Option<u32>,
+    pub follow: bool,
 }
 
 /// `GET /logs/{ns}/{name}?follow=&attempt=&worker=`. With `follow`, the response continues until
@@ -56,22 +56,29 @@ pub async fn get(
         worker: params.parsed("worker")?,
         follow: params.switch("follow")?,
     };
-    let body = match find(&api, &key, requested, Consistency::Linearizable).await? {
-        LogSource::Log(query) => open(&api, query).await?,
-        LogSource::Pending if requested.follow => wait_and_read(api, key, requested),
-        LogSource::Pending => {
-            return Err(ApiError::NotFound(format!(
-                "workload {key} has no log yet: it has not been placed; use follow=true to wait for it"
-            )));
-        }
-        LogSource::NoLog(why) => return Err(ApiError::NotFound(why)),
-    };
+    Ok(response(read(api, key, requested).await?))
+}
+
+/// Opens a log.
+pub(crate) async fn read(api: Api, key: WorkloadKey, requested: LogRequest) -> Result<Body, ApiError> {
+    match find(&api, &key, requested, Consistency::Linearizable).await? {
+        LogSource::Log(query) => open(&api, query).await,
+        LogSource::Pending if requested.follow => Ok(wait_and_read(api, key, requested)),
+        LogSource::Pending => Err(ApiError::NotFound(format!(
+            "workload {key} has no log yet: it has not been placed; use follow=true to wait for it"
+        ))),
+        LogSource::NoLog(why) => Err(ApiError::NotFound(why)),
+    }
+}
+
+/// Returns a log as a response that no browser takes for a page.
+pub(crate) fn response(body: Body) -> Response {
     let headers = [
         (header::CONTENT_TYPE, "text/plain; charset=utf-8"),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::CACHE_CONTROL, "no-store"),
     ];
-    Ok((headers, body).into_response())
+    (headers, body).into_response()
 }
 
 async fn find(

@@ -19,9 +19,10 @@ use protocol::placement::members;
 use protocol::resources::Resources;
 use protocol::workload::{Framework, WorkloadSpec};
 
+use super::client::Client;
 use super::sign_in::{Session, Veil};
 use super::supply::{self, ClusterPhase};
-use super::words;
+use super::{Api, words};
 use coordinator::handle::{View, by_name};
 use coordinator::identity::ca::WARN_BEFORE_MS;
 
@@ -42,6 +43,7 @@ pub struct WorkloadCopy {
     /// The workloads that the reason names.
     blockers: Vec<String>,
     veil: Option<Arc<Veil>>,
+    hides_labels: bool,
 }
 
 impl WorkloadCopy {
@@ -56,43 +58,50 @@ impl WorkloadCopy {
             reason: waiting.map(|waiting| words::message(workload, Some(waiting))),
             blockers: waiting.map(Veil::named_by).unwrap_or_default(),
             veil: None,
+            hides_labels: false,
         }
     }
 
-    /// Completes a workload that was loaded from the archive.
-    pub fn archived(workload: Workload, region: Option<Region>) -> Self {
-        Self { reason: None, workload: Arc::new(workload), region, queue_position: None, blockers: vec![], veil: None }
+    /// Completes a workload that was loaded from the archive, or deleted.
+    pub fn archived(workload: Arc<Workload>, region: Option<Region>) -> Self {
+        Self { reason: None, workload, region, queue_position: None, blockers: vec![], veil: None, hides_labels: false }
     }
 
-    /// Returns a copy that hides the names of workloads that a tenant may not see.
-    pub fn shown_to(self, tenant: Option<&Session>) -> Self {
-        let veil = tenant
-            .map(|tenant| tenant.with_state(|state| Veil::of(tenant, state, &self.workload, self.blockers.clone())));
-        Self { veil: veil.filter(|veil| !veil.is_empty()).map(Arc::new), ..self }
+    /// Returns a copy without the names of workloads that the request's user may not see, and without labels if
+    /// its client can't read them.
+    pub fn shown_to(self, api: &Api) -> Self {
+        let veil = api
+            .tenant()
+            .map(|tenant| tenant.with_state(|state| Veil::of(&tenant, state, &self.workload, self.blockers.clone())));
+        let hides_labels = api.client() == Client::EarlierCli && self.workload.metadata.is_some();
+        Self { veil: veil.filter(|veil| !veil.is_empty()).map(Arc::new), hides_labels, ..self }
     }
 
-    /// Returns true if it hides a name.
-    pub fn is_veiled(&self) -> bool {
-        self.veil.is_some()
+    /// Returns true if it hides a name or labels.
+    pub fn hides_something(&self) -> bool {
+        self.veil.is_some() || self.hides_labels
     }
 
     /// Returns the workload as an object of the API.
     pub fn object(&self) -> WorkloadObject {
+        let Workload { key, uid, spec, .. } = &*self.workload;
+        WorkloadObject { metadata: self.metadata(), status: Some(self.status()), ..without_status(key, *uid, spec) }
+    }
+
+    /// Returns its metadata.
+    pub fn metadata(&self) -> Metadata {
         let workload = &self.workload;
         let deleted = workload.delete_requested.then(|| workload.timeline.last().map(|m| words::timestamp(m.at)));
-        WorkloadObject {
-            metadata: Metadata {
-                resource_version: Some(workload.version.to_string()),
-                creation_timestamp: Some(words::timestamp(workload.submitted_at)),
-                deletion_timestamp: deleted.flatten(),
-                ..metadata(&workload.key, workload.uid)
-            },
-            status: Some(self.status()),
-            ..without_status(&workload.key, workload.uid, &workload.spec)
+        Metadata {
+            resource_version: Some(workload.version.to_string()),
+            creation_timestamp: Some(words::timestamp(workload.submitted_at)),
+            deletion_timestamp: deleted.flatten(),
+            ..metadata(&workload.key, workload.uid).with(workload.metadata.as_deref().filter(|_| !self.hides_labels))
         }
     }
 
-    fn status(&self) -> WorkloadStatus {
+    /// Returns its status.
+    pub fn status(&self) -> WorkloadStatus {
         let workload = &self.workload;
         let mut status = WorkloadStatus {
             submitted_by: workload.submitter.as_ref().map(|submitter| submitter.user.clone()),
@@ -138,14 +147,7 @@ pub fn without_status(key: &WorkloadKey, uid: Uid, spec: &WorkloadSpec) -> Workl
 }
 
 fn metadata(key: &WorkloadKey, uid: Uid) -> Metadata {
-    Metadata {
-        name: key.name.clone(),
-        namespace: Some(key.namespace.clone()),
-        uid: Some(uid),
-        resource_version: None,
-        creation_timestamp: None,
-        deletion_timestamp: None,
-    }
+    Metadata { uid: Some(uid), ..Metadata::named(key.name.clone(), Some(key.namespace.clone())) }
 }
 
 /// Returns the resources of a whole gang.
@@ -195,12 +197,12 @@ pub fn cluster(view: &View<'_>, cluster: &Cluster, tenant: Option<&Session>) -> 
         api_version: API_VERSION.into(),
         kind: "Cluster".into(),
         metadata: Metadata {
-            name: WorkloadName::new(name.as_str()).expect("a cluster's name is a workload's name without dots"),
-            namespace: None,
-            uid: None,
             resource_version: Some(cluster.version.to_string()),
             creation_timestamp: Some(words::timestamp(cluster.joined_at)),
-            deletion_timestamp: None,
+            ..Metadata::named(
+                WorkloadName::new(name.as_str()).expect("a cluster's name is a workload's name without dots"),
+                None,
+            )
         },
         status: ClusterStatus {
             phase: ClusterPhase::of(view, cluster).as_str().into(),

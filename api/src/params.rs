@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
+use std::time::Duration;
 
 use serde::Deserialize;
 
@@ -25,11 +26,11 @@ impl Params {
         self.0.get(name).map(String::as_str)
     }
 
-    /// Returns a boolean parameter. `true`, `1` and an empty value mean true.
+    /// Returns a boolean parameter. `true`, Python's `True`, `1` and an empty value mean true.
     pub fn switch(&self, name: &str) -> Result<bool, ApiError> {
         match self.0.get(name).map(String::as_str) {
-            None | Some("false" | "0") => Ok(false),
-            Some("true" | "1" | "") => Ok(true),
+            None | Some("false" | "False" | "0") => Ok(false),
+            Some("true" | "True" | "1" | "") => Ok(true),
             Some(other) => {
                 Err(ApiError::Malformed(format!("parameter {name}={other:?} is not a boolean: write true or false")))
             }
@@ -57,11 +58,17 @@ impl Params {
         }
     }
 
-    /// Returns the name in `fieldSelector=metadata.name=NAME`. Other selectors are not supported.
+    /// Returns the time limit of a watch.
+    pub fn timeout(&self) -> Result<Option<Duration>, ApiError> {
+        // A larger number would overflow the clock.
+        Ok(self.parsed::<u64>("timeoutSeconds")?.map(|seconds| Duration::from_secs(seconds.min(u32::MAX.into()))))
+    }
+
+    /// Returns the name in `fieldSelector=metadata.name=NAME`. Other selectors need Kubernetes' conventions.
     pub fn selected_name(&self) -> Result<Option<&str>, ApiError> {
         if let Some(labels) = self.text("labelSelector") {
             return Err(ApiError::Malformed(format!(
-                "parameter labelSelector={labels:?}: workloads have no labels in this version"
+                "parameter labelSelector={labels:?}: send the header Tidewater-Conventions: kubernetes"
             )));
         }
         let Some(selector) = self.text("fieldSelector") else { return Ok(None) };

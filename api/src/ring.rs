@@ -7,22 +7,24 @@
 //! ordered by the versions of their objects. So a watch can continue from any version that it has
 //! seen without missing an event.
 
+mod event;
+
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use engine::state::Workload;
-use protocol::ids::{LogIndex, PoolName, Uid, WorkloadKey};
-use protocol::workload::WorkloadSpec;
+use protocol::ids::{LogIndex, Uid, WorkloadKey};
 use tokio::sync::{broadcast, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::Settings;
 use super::archive::{self, FoundWorkload};
-use super::objects::{self, WorkloadCopy};
+use super::objects::WorkloadCopy;
 use super::reasons::Reasons;
-use super::sign_in::Session;
 use coordinator::handle::{Change, Consistency, DeletedWorkload, Handle, View};
+use event::EventKind;
+pub use event::WorkloadEvent;
 
 /// The time within which changes are collected into one batch, so that the core does not have to
 /// serve a read for each.
@@ -30,72 +32,6 @@ const BATCH: Duration = Duration::from_millis(5);
 
 /// The most events by which the buffer grows for lists of submissions.
 const MAX_EXTRA: usize = 4 * protocol::api::MAX_LIST_ITEMS;
-
-/// A change of a workload.
-#[derive(Debug)]
-enum EventKind {
-    Added(Box<WorkloadCopy>),
-    Modified(Box<WorkloadCopy>),
-    Deleted(Arc<WorkloadSpec>, Option<PoolName>),
-}
-
-/// An event. Its text is created once, when the first watch needs it.
-#[derive(Debug)]
-pub struct WorkloadEvent {
-    /// The position of the change in the log.
-    pub position: LogIndex,
-    /// The workload.
-    pub key: WorkloadKey,
-    uid: Uid,
-    kind: EventKind,
-    line: OnceLock<Arc<str>>,
-}
-
-impl WorkloadEvent {
-    fn new(position: LogIndex, key: WorkloadKey, uid: Uid, kind: EventKind) -> Self {
-        Self { position, key, uid, kind, line: OnceLock::new() }
-    }
-
-    /// Returns the line for a tenant, or `None` if the workload is another's.
-    pub fn line_for(&self, since: LogIndex, tenant: Option<&Session>) -> Option<Arc<str>> {
-        let Some(session) = tenant else { return Some(self.line(since)) };
-        let (copy, pool) = match &self.kind {
-            EventKind::Added(copy) | EventKind::Modified(copy) => (Some(copy), Some(&copy.workload.pool)),
-            EventKind::Deleted(_, pool) => (None, pool.as_ref()),
-        };
-        session.with_state(|state| session.sees_in(&state.pools, &self.key.namespace, pool)).then_some(())?;
-        let veiled = copy.map(|copy| WorkloadCopy::clone(copy).shown_to(tenant)).filter(WorkloadCopy::is_veiled);
-        let Some(veiled) = veiled.map(Box::new) else { return Some(self.line(since)) };
-        let kind = if matches!(self.kind, EventKind::Added(_)) {
-            EventKind::Added(veiled)
-        } else {
-            EventKind::Modified(veiled)
-        };
-        Some(Self::new(self.position, self.key.clone(), self.uid, kind).line(since))
-    }
-
-    /// Returns the event as a line of a watch that has reported everything up to `since`, including
-    /// the line break.
-    pub fn line(&self, since: LogIndex) -> Arc<str> {
-        // The event may combine a creation that the client knows with a later change.
-        if let EventKind::Added(copy) = &self.kind
-            && copy.workload.created <= since
-            && since < self.position
-        {
-            return super::watch::line("MODIFIED", &copy.object());
-        }
-        let line = self.line.get_or_init(|| match &self.kind {
-            EventKind::Added(copy) => super::watch::line("ADDED", &copy.object()),
-            EventKind::Modified(copy) => super::watch::line("MODIFIED", &copy.object()),
-            EventKind::Deleted(spec, _) => {
-                let mut object = objects::without_status(&self.key, self.uid, spec);
-                object.metadata.resource_version = Some(self.position.to_string());
-                super::watch::line("DELETED", &object)
-            }
-        });
-        line.clone()
-    }
-}
 
 /// The start of a watch is older than the oldest event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -159,6 +95,13 @@ impl Ring {
             }
         }
         Ok((buffer.events.range(start..).cloned().collect(), buffer.head.max(since)))
+    }
+
+    /// Returns the last event of each workload up to a version, as far as they are kept.
+    pub fn latest_up_to(&self, version: LogIndex) -> HashMap<Uid, Arc<WorkloadEvent>> {
+        let buffer = self.buffer.lock().unwrap_or_else(PoisonError::into_inner);
+        let earlier = buffer.events.iter().take_while(|event| event.position <= version);
+        earlier.map(|event| (event.uid, event.clone())).collect()
     }
 
     /// Notifies about new versions; `None` until the first read.
@@ -318,7 +261,7 @@ fn events(
     // may have seen them.
     let gone = gone.into_iter().filter(|(index, _)| *index > head);
     let gone = gone
-        .map(|(index, left)| WorkloadEvent::new(index, left.key, left.uid, EventKind::Deleted(left.spec, left.pool)));
+        .map(|(index, left)| WorkloadEvent::new(index, left.key, left.uid, EventKind::deleted(left.last, left.pool)));
     let now = now.filter_map(|(changed_at, copy)| Some((changed_at, Box::new(copy?))));
     let now = now.map(|(changed_at, copy)| {
         let (position, key, uid) = (position(&copy.workload, changed_at), copy.workload.key.clone(), copy.workload.uid);

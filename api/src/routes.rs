@@ -3,16 +3,18 @@
 use std::collections::HashMap;
 
 use axum::Router;
+use axum::extract::Request;
 use axum::handler::Handler;
 use axum::http::Method;
 use axum::routing::{MethodFilter, on};
 use protocol::access::Role::{self, Admin, Operator, Submitter, Viewer};
 
 use self::Needs::{Everywhere, InNamespace, Nothing, SignIn, Somewhere};
+use crate::client::Client;
 use crate::sign_in::{audit, identity, tokens, web};
 use crate::{
     Api, ROOT, backup, bulk, capacity, clusters, config, cordons, dashboard, explain, forecast, forget, health, issuer,
-    listing, logs, metrics, pages, restored, revocations, upgrade, workloads,
+    kubernetes, listing, logs, metrics, pages, restored, revocations, upgrade, workloads,
 };
 
 /// The requirement for running a handler. Reads then leave out the workloads that the caller may not
@@ -70,7 +72,7 @@ pub(crate) struct Routes {
 }
 
 impl Routes {
-    /// Adds a route. `request` is its method and path.
+    /// Adds a route. `request` is its method and path. If Kubernetes has the same, its clients get their own handler.
     pub(crate) fn on<T: 'static>(
         mut self,
         request: &str,
@@ -81,7 +83,16 @@ impl Routes {
         let (method, path) = request.split_once(' ').expect("a route has a method and a path");
         let (method, path) = (method.parse::<Method>().expect("the method is valid"), path.replace('…', ROOT));
         let filter = MethodFilter::try_from(method.clone()).expect("the method is a standard one");
-        self.router = self.router.route(&path, on(filter, handler));
+        let handler = match kubernetes::shared_route(&method, &path) {
+            Some(route) => on(filter, move |api: Api, request: Request| async move {
+                match api.client() {
+                    Client::Kubernetes => route.respond(api, request).await,
+                    Client::EarlierCli | Client::Other => handler.call(request, api).await,
+                }
+            }),
+            None => on(filter, handler),
+        };
+        self.router = self.router.route(&path, handler);
         self.table.0.entry(path.clone()).or_default().push(Route { method, path, verb, kind, needs });
         self
     }
@@ -93,8 +104,8 @@ pub fn table() -> RouteTable {
 }
 
 pub(crate) fn all() -> Routes {
-    let groups: [fn(Routes) -> Routes; 6] =
-        [of_workloads, of_fleet, of_coordinators, of_sign_in, config::routes, pages::routes];
+    let groups: [fn(Routes) -> Routes; 7] =
+        [of_workloads, of_fleet, of_coordinators, of_sign_in, config::routes, pages::routes, kubernetes::routes];
     groups.into_iter().fold(Routes::default(), |routes, add| add(routes))
 }
 

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use super::Api;
 use super::errors::ApiError;
-use super::ring::Expired;
+use super::ring::{Expired, WorkloadEvent};
 use super::sign_in::Session;
 use coordinator::handle::Consistency;
 
@@ -72,6 +72,33 @@ pub enum WatchStart {
     After(LogIndex),
     /// Begins with these lines, which have all workloads as of this version.
     With(String, LogIndex),
+}
+
+/// Turns events into the lines that a client expects.
+pub trait EventWriter: Send {
+    /// Appends the lines of an event, for a watch that has reported everything up to `since`.
+    fn write(&mut self, api: &Api, event: &WorkloadEvent, since: LogIndex, lines: &mut String);
+
+    /// Returns a bookmark, or nothing if the client wants none.
+    fn bookmark(&self, version: LogIndex) -> String;
+}
+
+/// Writes whole workloads, and bookmarks.
+pub struct PlainEvents;
+
+impl EventWriter for PlainEvents {
+    fn write(&mut self, api: &Api, event: &WorkloadEvent, since: LogIndex, lines: &mut String) {
+        lines.push_str(event.line_for(api, since).as_deref().unwrap_or_default());
+    }
+
+    fn bookmark(&self, version: LogIndex) -> String {
+        bookmark(version).to_string()
+    }
+}
+
+/// Returns the response with the lines of a watch.
+pub fn response(lines: Body) -> Response {
+    ([(header::CONTENT_TYPE, "application/json"), (header::CACHE_CONTROL, "no-store")], lines).into_response()
 }
 
 /// Returns one line of a watch.
@@ -140,6 +167,7 @@ pub async fn respond(
     filter: WorkloadFilter,
     start: WatchStart,
     timeout: Option<Duration>,
+    writer: Box<dyn EventWriter>,
 ) -> Result<Response, ApiError> {
     let mut heads = api.ring().heads();
     let begun = tokio::time::timeout(api.settings().timeout, heads.wait_for(Option::is_some)).await;
@@ -158,18 +186,29 @@ pub async fn respond(
     };
     let next_bookmark = Instant::now() + api.settings().heartbeat;
     let until = timeout.map(|d| Instant::now() + d);
-    let watcher =
-        WorkloadWatcher { api, filter, heads, pending, cursor, repeat_last, next_bookmark, until, ended: false };
+    let watcher = WorkloadWatcher {
+        api,
+        filter,
+        writer,
+        heads,
+        pending,
+        cursor,
+        repeat_last,
+        next_bookmark,
+        until,
+        ended: false,
+    };
     let body = Body::from_stream(stream::unfold(watcher, |mut w| async move {
         let chunk = w.next().await?;
         Some((Ok::<_, std::convert::Infallible>(chunk), w))
     }));
-    Ok(([(header::CONTENT_TYPE, "application/json"), (header::CACHE_CONTROL, "no-store")], body).into_response())
+    Ok(response(body))
 }
 
 struct WorkloadWatcher {
     api: Api,
     filter: WorkloadFilter,
+    writer: Box<dyn EventWriter>,
     heads: watch::Receiver<Option<LogIndex>>,
     pending: Option<String>,
     cursor: LogIndex,
@@ -190,10 +229,10 @@ impl WorkloadWatcher {
             match self.api.ring().since(self.cursor, std::mem::take(&mut self.repeat_last)) {
                 Ok((events, head)) => {
                     let since = std::mem::replace(&mut self.cursor, head);
-                    let wanted = events.iter().filter(|e| self.filter.includes(&e.key));
-                    let lines: String = wanted
-                        .filter_map(|e| e.line_for(since, self.filter.tenant.as_deref()))
-                        .fold(String::new(), |all, l| all + &l);
+                    let mut lines = String::new();
+                    for event in events.iter().filter(|event| self.filter.includes(&event.key)) {
+                        self.writer.write(&self.api, event, since, &mut lines);
+                    }
                     if !lines.is_empty() {
                         return Some(lines.into());
                     }
@@ -210,7 +249,10 @@ impl WorkloadWatcher {
                 () = stopping.cancelled() => self.ended = true,
                 () = tokio::time::sleep_until(self.next_bookmark) => {
                     self.next_bookmark = Instant::now() + self.api.settings().heartbeat;
-                    return Some(Bytes::from(bookmark(self.cursor).to_string()));
+                    let bookmark = self.writer.bookmark(self.cursor);
+                    if !bookmark.is_empty() {
+                        return Some(bookmark.into());
+                    }
                 }
                 () = tokio::time::sleep_until(end) => self.ended = self.until.is_some(),
             }

@@ -13,7 +13,7 @@ use engine::plan;
 use engine::state::WorkloadRecord;
 use manifest::Entry;
 use protocol::access::{MAX_SUBJECT, is_subject_name};
-use protocol::api::{Status, WorkloadObject};
+use protocol::api::{ClientMetadata, Status, WorkloadObject};
 use protocol::ids::{Namespace, Uid, WorkloadKey, WorkloadName};
 use protocol::workload::WorkloadSpec;
 use tokio::time::Instant;
@@ -94,21 +94,44 @@ pub async fn create(
         }
         Submitted::Single(entry) => entry,
     };
+    let metadata = entry.workload.metadata.of_client();
+    let Created { shown, is_new, warnings } = create_one(&api, entry, namespace, metadata, dry_run).await?;
+    let mut shown = shown.map_or_else(|object| *object, |copy| copy.object());
+    dry_run.strip_version(&mut shown.metadata);
+    let code = if is_new { StatusCode::CREATED } else { StatusCode::OK };
+    Ok((code, warning_headers(&warnings), JsonResponse(&shown)).into_response())
+}
+
+/// The result of a submission.
+pub(crate) struct Created {
+    /// The workload, or an object without a status if this replica has not applied the submission yet.
+    pub shown: Result<WorkloadCopy, Box<WorkloadObject>>,
+    /// False if the submission was repeated.
+    pub is_new: bool,
+    pub warnings: Vec<String>,
+}
+
+/// Admits and submits a workload.
+pub(crate) async fn create_one(
+    api: &Api,
+    entry: Entry,
+    namespace: Namespace,
+    metadata: Option<ClientMetadata>,
+    dry_run: DryRun,
+) -> Result<Created, ApiError> {
     let (Entry { workload: mut object, warnings: mut all_warnings, .. }, key, uid) =
-        admit(&api, entry, namespace).await?;
+        admit(api, entry, namespace).await?;
     api.note_objects([(&key, None)]);
     // The specification is moved into the command, so that it is copied only once.
     let spec = Box::new(std::mem::take(&mut object.spec));
-    let command = Command::Submit { key: key.clone(), uid, spec };
+    let command = Command::Submit { key: key.clone(), uid, spec }.with_metadata(metadata);
     let (about, reasons) = (Arc::new(key.clone()), dry_run.cache(api.reasons()));
     let look = move |outcome: &Outcome, view: &View<'_>| {
         (outcome.clone(), submitted(view, &reasons, &about, uid), view.state.grace_period_warning(&about))
     };
-    let (outcome, copy, shortened) = match submit(&api, dry_run, &command, look).await {
+    let (outcome, copy, shortened) = match submit(api, dry_run, &command, look).await {
         Ok(result) => result,
-        Err(ApiError::AlreadyExists(text)) => {
-            return Err(name_taken(&api, &key, text).await);
-        }
+        Err(ApiError::AlreadyExists(text)) => return Err(name_taken(api, &key, text).await),
         Err(error) => return Err(error),
     };
     let (version, existed) = match outcome {
@@ -127,24 +150,16 @@ pub async fn create(
         None => vec![],
     };
     let copy = api.load_workloads(found.into_iter().collect()).await?.pop();
-    let (mut shown, warnings) = match copy {
-        Some(copy) => (copy.object(), warnings),
-        // This replica has not applied the submission yet, so the response has no status.
-        None => {
-            if let Command::Submit { spec, .. } = command {
-                object.spec = *spec;
-            }
-            object.metadata.namespace = Some(key.namespace);
-            object.metadata.uid = Some(uid);
-            object.metadata.resource_version = Some(version.to_string());
-            object.status = None;
-            (object, vec![])
-        }
-    };
-    dry_run.strip_version(&mut shown.metadata);
-    let code = if existed { StatusCode::OK } else { StatusCode::CREATED };
     all_warnings.extend(warnings);
-    Ok((code, warning_headers(&all_warnings), JsonResponse(&shown)).into_response())
+    let shown = copy.ok_or_else(|| {
+        object.spec = command.submissions().map(|(.., spec)| spec.clone()).next().unwrap_or_default();
+        object.metadata.namespace = Some(key.namespace);
+        object.metadata.uid = Some(uid);
+        object.metadata.resource_version = Some(version.to_string());
+        object.status = None;
+        Box::new(object)
+    });
+    Ok(Created { shown, is_new: !existed, warnings: all_warnings })
 }
 
 /// Admits a workload, on another thread if it has a manifest.

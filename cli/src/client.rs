@@ -115,7 +115,7 @@ impl Client {
         let has_secret = tls.identity.is_some() || !matches!(bearer, Bearer::None);
         let http = access::client::with_tls(tls)?
             .redirect(if has_secret { Policy::none() } else { Policy::default() })
-            .user_agent(concat!("tidewater/", env!("CARGO_PKG_VERSION")))
+            .user_agent(concat!("tidewater/", env!("CARGO_PKG_VERSION"), " (labels)"))
             .connect_timeout(Duration::from_secs(3))
             .tcp_keepalive(Duration::from_secs(15))
             // In this version, servers are on loopback or in a private network, which proxies don't

@@ -13,7 +13,6 @@ use engine::commands::{Applied, ChangedKeys, Command, Outcome, Refusal};
 use engine::state::Workload;
 use protocol::identity::Identity;
 use protocol::ids::{AttemptId, ClusterName, LogIndex, ReplicaId, Term, Uid, UnixMs, WorkloadKey};
-use protocol::workload::WorkloadSpec;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{broadcast, mpsc, oneshot};
 
@@ -146,8 +145,8 @@ pub struct DeletedWorkload {
     pub key: WorkloadKey,
     /// Its ID.
     pub uid: Uid,
-    /// Its specification. Empty if it is no longer known.
-    pub spec: Arc<WorkloadSpec>,
+    /// Its last state, if that is still known.
+    pub last: Option<Arc<engine::state::Workload>>,
     /// Its pool, if that is still known.
     pub pool: Option<protocol::ids::PoolName>,
 }

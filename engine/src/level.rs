@@ -19,6 +19,7 @@
 //! | | | other clusters are tried for missing objects; a limit on all free retries |
 //! | 4 | 0.2.0 | grace periods of workloads and pools; records of stops; `cancel --now` |
 //! | | | access bindings, tokens, and the users of commands and workloads |
+//! | | | labels and other metadata of clients; changes of workloads |
 
 use std::fmt;
 

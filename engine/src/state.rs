@@ -20,6 +20,7 @@ mod elastic_size;
 mod indices;
 mod listing;
 mod live_indices;
+mod metadata;
 pub(crate) mod outstanding;
 pub(crate) mod planner_memory;
 pub mod pools;
@@ -61,6 +62,7 @@ pub use elastic_size::{Arrival, ElasticGroup, ElasticSize, KEPT_ARRIVALS, Resize
 pub(crate) use indices::Indices;
 pub use indices::QueueKey;
 pub use listing::{WorkloadRecord, WorkloadRecords, stored_size};
+pub use metadata::{CLUSTER_KIND, MetadataStore, StoredMetadata};
 pub(crate) use queue_entry::{EquivalenceClass, QueueEntry};
 pub use restored::{InDoubtWorkload, RestoreStatus, Restored, SKIPPED_ENTRIES, Stray, UnknownAttempt};
 pub use stopping::Stopping;
@@ -130,6 +132,9 @@ pub struct State {
     /// Access bindings and tokens.
     #[n(24, default, level = 4)]
     pub access: crate::access::Access,
+    /// The labels and other metadata of clusters and configuration objects.
+    #[n(25, default, level = 4)]
+    pub metadata: MetadataStore,
     /// Indices of `workloads`, derived from it.
     #[n(skip)]
     pub(crate) indices: Indices,

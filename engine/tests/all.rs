@@ -7,6 +7,7 @@ mod bounded_waiting;
 mod consolidation;
 mod credit_grants;
 mod division;
+mod edits;
 mod fuzzed;
 mod golden_bytes;
 mod histories;

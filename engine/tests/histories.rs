@@ -5,7 +5,7 @@ use crate::support::cures::{start, waiting};
 use crate::support::histories::History;
 use crate::support::histories::run;
 use crate::support::operations::Op;
-use crate::support::operations::{draining, lending, op, replaying, stretching};
+use crate::support::operations::{draining, editing, lending, op, replaying, stretching};
 use proptest::prelude::*;
 
 /// In the histories of `lending`, capacity is reclaimed.
@@ -101,6 +101,11 @@ proptest! {
 
     #[test]
     fn every_invariant_holds_where_clusters_are_drained(ops in draining()) {
+        run(&ops).map_err(TestCaseError::fail).map(drop)?;
+    }
+
+    #[test]
+    fn every_invariant_holds_where_workloads_are_changed(ops in editing()) {
         run(&ops).map_err(TestCaseError::fail).map(drop)?;
     }
 

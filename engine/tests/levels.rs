@@ -15,7 +15,7 @@ use protocol::ids::{LogIndex, UnixMs};
 use record::Record;
 
 use crate::support::histories::History;
-use crate::support::operations::{draining, lending, stretching};
+use crate::support::operations::{draining, editing, lending, stretching};
 
 const LEVELS: [Level; 4] = [Level(1), Level(2), Level(3), Level(4)];
 /// The number of commands between two hashes.
@@ -73,9 +73,9 @@ fn a_log_makes_the_same_states_as_ever() {
 #[ignore = "writes the log of the latest level"]
 fn write_the_latest_level() {
     let mut runner = TestRunner::deterministic();
-    let kinds = [lending().boxed(), stretching().boxed(), draining().boxed()];
+    let kinds = [lending().boxed(), stretching().boxed(), draining().boxed(), editing().boxed()];
     let mut logs = vec![];
-    for kind in kinds.iter().cycle().take(12) {
+    for kind in kinds.iter().cycle().take(16) {
         let mut history = History::new();
         history.log = Some(vec![]);
         kind.new_tree(&mut runner).unwrap().current().iter().for_each(|op| history.step(op).unwrap());

@@ -34,8 +34,10 @@ impl Serialize for Entry {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Some(prefix) = &self.prefix else { return self.workload.serialize(serializer) };
         let mut object = serde_json::to_value(&self.workload).map_err(serde::ser::Error::custom)?;
-        let metadata = &self.workload.metadata;
-        object["metadata"] = json!({"generateName": prefix.0, "namespace": metadata.namespace, "uid": metadata.uid});
+        if let Some(metadata) = object["metadata"].as_object_mut() {
+            metadata.remove("name");
+            metadata.insert("generateName".into(), json!(prefix.0));
+        }
         object.serialize(serializer)
     }
 }
@@ -46,7 +48,7 @@ pub struct NamePrefix(String);
 
 impl NamePrefix {
     /// Checks that names can begin with this text.
-    pub(crate) fn new(text: &str) -> Result<Self, BadName> {
+    pub fn new(text: &str) -> Result<Self, BadName> {
         let prefix: String = text.chars().take(MAX_PREFIX).collect();
         WorkloadName::new(format!("{prefix}{}", "x".repeat(SUFFIX)))?;
         Ok(Self(prefix))

@@ -47,7 +47,7 @@ impl<'d> Object<'d> {
     }
 
     /// Reads it as `kubectl` does.
-    pub(crate) fn kubernetes(&self) -> Result<Value, Vec<Problem>> {
+    pub fn kubernetes(&self) -> Result<Value, Vec<Problem>> {
         source::kubernetes_value(&self.document.text)
             .map_err(|e| malformed(self.file, self.document, &e, Some(&self.tree)))
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use protocol::api::{API_VERSION, Metadata, WorkloadObject, WorkloadStatus};
+use protocol::api::{API_VERSION, ClientMetadata, Metadata, WorkloadObject, WorkloadStatus};
 use protocol::ids::{Namespace, Uid, WorkloadName};
 use protocol::sku::Sku;
 use protocol::workload::{NativeManifest, SpecError, WorkloadSpec, is_native, workload_of};
@@ -45,6 +45,10 @@ struct UnnamedMetadata {
     generate_name: String,
     namespace: Option<Namespace>,
     uid: Option<Uid>,
+    #[serde(default)]
+    labels: BTreeMap<String, String>,
+    #[serde(default)]
+    annotations: BTreeMap<String, String>,
 }
 
 /// Reads the workloads of all files, or returns the problems of all files.
@@ -98,6 +102,7 @@ fn entry(object: &Object<'_>, directory: Option<&Path>, context: Context<'_>) ->
     if errors.is_empty() {
         errors = check::problems(spec);
     }
+    errors.extend(metadata.of_client().iter().flat_map(ClientMetadata::problems));
     if let Some(models) = context.models {
         errors.extend(spec.resolve_models(models));
     }
@@ -154,14 +159,8 @@ fn unnamed(object: &Object<'_>) -> Result<Entry, Vec<Problem>> {
         Some(name) => (name, None),
         None => prefix(object, &written.generate_name).map(|prefix| (prefix.name(uid, 0), Some(prefix)))?,
     };
-    let metadata = Metadata {
-        name,
-        namespace: written.namespace,
-        uid: Some(uid),
-        resource_version: None,
-        creation_timestamp: None,
-        deletion_timestamp: None,
-    };
+    let UnnamedMetadata { namespace, labels, annotations, .. } = written;
+    let metadata = Metadata { uid: Some(uid), labels, annotations, ..Metadata::named(name, namespace) };
     Ok(Entry { workload: WorkloadObject { api_version, kind, metadata, spec, status: None }, prefix, warnings: vec![] })
 }
 
@@ -183,7 +182,7 @@ fn forget_server(workload: &mut WorkloadObject) {
     if metadata.resource_version.take().is_some() | metadata.creation_timestamp.take().is_some() {
         metadata.uid = None;
     }
-    metadata.deletion_timestamp = None;
+    (metadata.deletion_timestamp, metadata.generation) = (None, None);
 }
 
 #[cfg(test)]

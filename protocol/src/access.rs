@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use record::Record;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::api::Metadata;
@@ -19,7 +20,7 @@ pub const MAX_SUBJECT: usize = 256;
 pub const MAX_LISTED: usize = 1_000;
 
 /// A role. Each includes those before it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Record)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Record, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[n(name = "AccessRole")]
 pub enum Role {
@@ -45,7 +46,7 @@ impl fmt::Display for Role {
 }
 
 /// The kind of a subject.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Record)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Record, JsonSchema)]
 pub enum SubjectKind {
     /// A person, a service account or a token.
     User,
@@ -54,7 +55,7 @@ pub enum SubjectKind {
 }
 
 /// Somebody who can have a role.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Record)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Record, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Subject {
     /// Its kind.
@@ -89,7 +90,7 @@ impl Principal {
 }
 
 /// The grant of a role. It applies where both `namespaces` and `pools` match.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct BindingSpec {
     /// The role.

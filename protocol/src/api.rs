@@ -1,48 +1,26 @@
 //! Objects of the HTTP API, which follow Kubernetes' conventions.
 
+mod metadata;
 mod submissions;
 mod upgrade;
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::capacity::{DeviceState, NodeState, Sharing, Source};
-use crate::ids::{
-    AttemptId, AttemptNumber, ClusterName, LogIndex, Namespace, NodeName, PoolName, Region, Uid, WorkloadName, Zone,
-};
+use crate::ids::{AttemptId, AttemptNumber, ClusterName, LogIndex, NodeName, PoolName, Region, Zone};
 use crate::resources::Resources;
 use crate::sku::Sku;
 use crate::workload::{Framework, WorkloadSpec};
 
+pub use metadata::{ClientMetadata, MAX_METADATA, Metadata};
 pub use submissions::{MAX_LIST_BYTES, MAX_LIST_ITEMS, SubmissionResult, SubmissionResults};
 pub use upgrade::{ReplicaRelease, UpgradeStatus};
 
 /// The API's group and version.
 pub const API_VERSION: &str = "tidewater.dev/v1";
-
-/// Metadata of every object.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Metadata {
-    /// The name.
-    pub name: WorkloadName,
-    /// The namespace. By default `default`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub namespace: Option<Namespace>,
-    /// Chosen by the submitter to make the request idempotent, else by the API.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub uid: Option<Uid>,
-    /// The log index of the last change.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub resource_version: Option<String>,
-    /// RFC 3339.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub creation_timestamp: Option<String>,
-    /// RFC 3339. Set once the deletion was requested.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub deletion_timestamp: Option<String>,
-}
 
 /// A workload in the API and in manifests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,7 +40,7 @@ pub struct WorkloadObject {
 }
 
 /// The state of a workload.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct WorkloadStatus {
     /// `Queued`, `Bound`, `Launching`, `Starting`, `Running`, `Draining`, `Unknown`, `Succeeded`,
@@ -99,7 +77,7 @@ pub struct WorkloadStatus {
 }
 
 /// The size of an elastic workload.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SizeStatus {
     /// The current number of members in its elastic groups, or 0 without a live attempt.
@@ -111,7 +89,7 @@ pub struct SizeStatus {
 }
 
 /// The state of an attempt.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AttemptStatus {
     /// Its ID.
@@ -139,7 +117,7 @@ pub struct AttemptStatus {
 }
 
 /// The stop of an attempt.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StopStatus {
     /// The user, workload or rule that requested it, as text.
@@ -153,7 +131,7 @@ pub struct StopStatus {
 }
 
 /// A change in a workload's history.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MomentStatus {
     /// RFC 3339, with milliseconds.
@@ -179,7 +157,7 @@ pub struct ClusterObject {
 }
 
 /// The state of a cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterStatus {
     /// `Ready`, `Stale` (its capacity is too old for placements), `Cordoned`, `Draining` or
@@ -216,7 +194,7 @@ pub struct ClusterStatus {
 }
 
 /// A cordon of a cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CordonStatus {
     /// The time at which it was set (RFC 3339).
@@ -232,7 +210,7 @@ pub struct CordonStatus {
 
 /// The progress of a drain. It is complete once the cluster has no attempts, including those that
 /// end by themselves.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DrainStatus {
     /// The time at which it started (RFC 3339).
@@ -278,7 +256,7 @@ pub struct DrainRequest {
 }
 
 /// The number of GPUs of one model by state.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GpuCounts {
     /// All GPUs.

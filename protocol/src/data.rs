@@ -6,6 +6,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use record::Record;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::api::Metadata;
@@ -117,7 +118,7 @@ impl fmt::Display for DataKey {
 }
 
 /// Data, and the places that have a copy.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, Record)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, Record, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct DataSpec {
     /// The size of one copy.
@@ -176,7 +177,7 @@ pub struct DataObject {
 }
 
 /// The use of a data location.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DataStatus {
     /// The number of workloads that use it and haven't ended.

@@ -24,6 +24,7 @@ pub mod private_file;
 #[cfg(feature = "quic")]
 pub mod quic;
 pub mod resources;
+mod schema;
 pub mod sku;
 pub mod text;
 pub mod token;

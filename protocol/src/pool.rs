@@ -9,6 +9,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use record::Record;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, de};
 
 use crate::ids::{Namespace, PoolName};
@@ -245,7 +246,9 @@ impl<'de> Deserialize<'de> for Amounts {
 }
 
 /// Whether other pools may use a pool's reservation while the pool doesn't need it.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Record)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Record, JsonSchema,
+)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum Lending {
     /// Other pools may use it.
@@ -310,15 +313,21 @@ impl<'de> Deserialize<'de> for AmountText {
 }
 
 /// A quota as it is written. The resource determines the units.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct QuotaInput {
+pub(crate) struct QuotaInput {
+    /// The amount that the pool gets before others get more than theirs.
     #[serde(default)]
+    #[schemars(with = "Option<crate::resources::Cpu>")]
     reservation: Option<AmountText>,
+    /// The most that the pool may use.
     #[serde(default)]
+    #[schemars(with = "Option<crate::resources::Cpu>")]
     limit: Option<AmountText>,
+    /// Its weight when the rest is divided. By default 1.
     #[serde(default)]
     share: Option<u32>,
+    /// Whether other pools may use the reservation.
     #[serde(default, rename = "type")]
     lending: Lending,
 }
@@ -377,7 +386,9 @@ impl<'de> Deserialize<'de> for Quotas {
 }
 
 /// The preemption rule within one pool.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Record)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Record, JsonSchema,
+)]
 #[serde(rename_all = "camelCase")]
 pub enum WithinPool {
     /// Nobody is preempted. A higher priority only determines the order of the queue.
@@ -388,7 +399,9 @@ pub enum WithinPool {
 }
 
 /// The order of workloads with the same priority in a pool's queue.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Record)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Record, JsonSchema,
+)]
 #[serde(rename_all = "camelCase")]
 pub enum QueueOrder {
     /// By the time of submission.
@@ -402,7 +415,7 @@ pub enum QueueOrder {
 }
 
 /// The access rules of a pool.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, Record)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, Record, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Access {
     /// Namespaces whose workloads it accepts. If empty, the parent's list applies; without a
@@ -415,7 +428,7 @@ pub struct Access {
 }
 
 /// A pool's specification.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, Record)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, Record, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct PoolSpec {
     /// The pool above it. `None` for a pool at the top.
@@ -484,7 +497,7 @@ impl PoolSpec {
 
 /// An ownership rule: the pool for workloads of an owner that don't name one. An owner is a
 /// namespace.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, Record)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, Record, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct OwnershipSpec {
     /// The owner's own pool.

@@ -6,10 +6,13 @@ use std::ops::{Add, AddAssign};
 use std::str::FromStr;
 
 use record::Record;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, de};
 
 /// The resources that a member requests, or that a node has.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Record)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Record, JsonSchema,
+)]
 #[serde(rename_all = "camelCase")]
 pub struct Resources {
     /// Thousandths of a core.

@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use record::Record;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::data::{DataKey, DataUri};
@@ -57,7 +58,7 @@ pub const MIN_FAILOVER_AFTER: Span = Span(60_000);
 pub const FAILOVER_AFTER: Span = Span(300_000);
 
 /// A workload's specification. Exactly one of `ray`, `spark`, `batch` and `manifest` is set.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, Record)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, Record, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct WorkloadSpec {
     /// The resource pool: its name, or its path, such as `research/vision`. By default the owner's
@@ -144,7 +145,9 @@ pub struct WorkloadSpec {
 }
 
 /// The reaction to a loss of contact with a workload's cluster.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Record)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Record, JsonSchema,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum OnClusterLoss {
     /// The workload isn't started elsewhere, since its attempt may still be running.
@@ -156,7 +159,7 @@ pub enum OnClusterLoss {
 }
 
 /// A workload that must succeed first.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Record)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Record, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Dependency {
     /// Its name, in the same namespace.
@@ -164,7 +167,9 @@ pub struct Dependency {
 }
 
 /// Whether a running workload may be preempted to free capacity.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Record)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Record, JsonSchema,
+)]
 #[serde(from = "bool", into = "bool")]
 pub enum Preemptible {
     /// It may be preempted, and is then queued again.
@@ -191,7 +196,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 /// A Ray cluster and its job.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RaySpec {
     /// The shell command that Ray runs as the job's driver.
@@ -207,7 +212,7 @@ pub struct RaySpec {
 }
 
 /// A Spark application: one driver and its executors.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SparkSpec {
     /// The application: a Python file or a JAR.
@@ -231,7 +236,7 @@ pub struct SparkSpec {
 }
 
 /// Processes that start together. Each is told its rank and the world size.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct BatchSpec {
     /// The program and its arguments. It is run without a shell.
@@ -244,7 +249,7 @@ pub struct BatchSpec {
 }
 
 /// The resources of a single member: Ray's head or Spark's driver.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct HeadSpec {
     /// Cores.
@@ -254,7 +259,7 @@ pub struct HeadSpec {
 }
 
 /// A group of identical members.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct GroupSpec {
     /// The group's name, unique in its workload.
@@ -306,7 +311,7 @@ fn default_group() -> GroupName {
 }
 
 /// Data that a workload reads, written as `{name: imagenet}` or `{uri: "s3://corpus/v7"}`.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Record)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Record, JsonSchema)]
 #[serde(try_from = "DataNeedFields", into = "DataNeedFields")]
 pub struct DataNeed {
     /// The data.
@@ -316,7 +321,7 @@ pub struct DataNeed {
 }
 
 /// A [`DataNeed`] as it is written in YAML and JSON.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct DataNeedFields {
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -351,7 +356,7 @@ impl From<DataNeed> for DataNeedFields {
 }
 
 /// The policy for retries after a failure.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RetrySpec {
     /// The number of retries after the workload's own failures. Failures of the infrastructure
@@ -374,7 +379,7 @@ impl Default for RetrySpec {
 }
 
 /// The runtime that a workload needs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Record)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Record, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Framework {
     /// A Ray cluster with a job.

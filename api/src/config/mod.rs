@@ -10,7 +10,7 @@ mod object;
 mod ownership;
 mod pool_summaries;
 mod pools;
-mod watch;
+pub(crate) mod watch;
 
 use axum::Json;
 use axum::extract::{Path, Query};
@@ -18,7 +18,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use engine::commands::{Expect, Outcome, Refusal};
 use protocol::access::BindingObject;
-use protocol::api::{API_VERSION, Metadata, Status};
+use protocol::api::{API_VERSION, ClientMetadata, Metadata, Status};
 use protocol::data::DataObject;
 use protocol::ids::LogIndex;
 use protocol::pool::objects::{OwnershipObject, PoolObject};
@@ -27,13 +27,14 @@ use super::Api;
 use super::body::RequestBody;
 use super::dry_run::{Deletion, DryRun};
 use super::errors::ApiError;
+use super::kubernetes::to_json;
 use super::paging::Page;
 use super::params::Params;
 use super::routes::Routes;
 use super::workloads::{ignore_state, submit};
 use coordinator::handle::View;
 use object::object_fields;
-pub use object::{ConfigName, ConfigObject, ConfigView, Stored};
+pub use object::{ConfigName, ConfigObject, ConfigReader, ConfigView, Stored};
 pub use pool_summaries::PoolSummaries;
 
 /// Returns the routes of all kinds.
@@ -60,9 +61,9 @@ async fn list<T: ConfigObject>(api: Api, Query(params): Query<Params>) -> Result
         Some(name) => format!("{}s named {name:?}", T::KIND),
         None => format!("{}s", T::KIND),
     };
-    let (cache, session) = (api.pool_summaries().clone(), api.session().cloned());
+    let reader = ConfigReader::new(&api, DryRun::default());
     let read = move |view: &View<'_>, page: &Page| {
-        let view = ConfigView::new(view, &cache, session.as_deref());
+        let view = reader.view(view);
         let all = T::all(view.state()).filter(|stored| T::is_visible(&view, stored));
         let selected = all.filter(|stored| selected.as_ref().is_none_or(|name| name == stored.name.text()));
         let (stored, rest) = page.select(selected, |stored| stored.name.text());
@@ -70,7 +71,10 @@ async fn list<T: ConfigObject>(api: Api, Query(params): Query<Params>) -> Result
     };
     if params.switch("watch")? {
         let all = Page::whole(list_name);
-        return watch::respond(api, T::KIND, &params, move |view| watch::by_name(read(view, &all).0)).await;
+        return watch::respond(api, T::KIND, &params, move |view| {
+            watch::by_name(read(view, &all).0.iter().map(to_json))
+        })
+        .await;
     }
     let page = Page::from_params(&params, list_name)?;
     page.check_reached(&api).await?;
@@ -87,9 +91,9 @@ async fn get<T: ConfigObject>(
     Query(params): Query<Params>,
 ) -> Result<Json<T>, ApiError> {
     let name: T::Name = name.parse()?;
-    let (cache, session) = (api.pool_summaries().clone(), api.session().cloned());
+    let reader = ConfigReader::new(&api, DryRun::default());
     let found = api.read_aside(params.consistency()?, move |view| {
-        let view = ConfigView::new(view, &cache, session.as_deref());
+        let view = reader.view(view);
         let stored = T::find(view.state(), &name)?;
         let missing = || Refusal::Missing { what: T::describe(&name) };
         T::is_visible(&view, &stored).then(|| view.object(&stored)).ok_or_else(missing)
@@ -128,17 +132,18 @@ async fn set<T: ConfigObject>(
 ) -> Result<Response, ApiError> {
     api.note_objects([(&name, None)]);
     let spec = object.spec().clone();
-    let faults = T::problems(&spec);
+    let (mut faults, metadata) = (T::problems(&spec), object.metadata().of_client());
+    faults.extend(metadata.iter().flat_map(ClientMetadata::problems));
     if !faults.is_empty() {
         return Err(ApiError::Invalid { kind: T::KIND, name: name.to_string(), faults });
     }
-    let command = T::set(name.clone(), spec.clone(), expect);
-    let (cache, session) = (dry_run.cache(api.pool_summaries()), api.session().cloned());
+    let command = T::set(name.clone(), spec.clone(), expect).with_metadata(metadata);
+    let reader = ConfigReader::new(&api, dry_run);
     let look = |outcome: &Outcome, view: &View<'_>| (outcome.clone(), view.copy());
     let (outcome, copy) = submit(&api, dry_run, &command, look).await?;
     let object = move || {
         let view = copy.view();
-        let view = ConfigView::new(&view, &cache, session.as_deref());
+        let view = reader.view(&view);
         let version = match outcome {
             Outcome::Set { version } => version,
             _ => view.state().applied,

@@ -16,9 +16,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::PoolSummaries;
+use crate::client::Client;
+use crate::dry_run::DryRun;
 use crate::routes::Needs;
 use crate::sign_in::Session;
-use crate::words;
+use crate::{Api, words};
 use coordinator::handle::View;
 
 /// A kind of configuration object.
@@ -34,7 +36,7 @@ pub trait ConfigObject: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// The type of the objects' names.
     type Name: ConfigName;
     /// The part that clients specify.
-    type Spec: Clone + Send + Sync + 'static;
+    type Spec: Clone + DeserializeOwned + Send + Sync + 'static;
     /// The part that the server adds.
     type Status;
 
@@ -139,20 +141,36 @@ pub struct Stored<'a, T: ConfigObject> {
     pub(super) version: LogIndex,
 }
 
+/// What a request needs to read configuration objects on another thread.
+#[derive(Clone)]
+pub struct ConfigReader {
+    cache: Arc<PoolSummaries>,
+    session: Option<Arc<Session>>,
+    client: Client,
+}
+
+impl ConfigReader {
+    pub(crate) fn new(api: &Api, dry_run: DryRun) -> Self {
+        Self { cache: dry_run.cache(api.pool_summaries()), session: api.session().cloned(), client: api.client() }
+    }
+
+    pub(crate) fn view<'a>(&'a self, view: &'a View<'a>) -> ConfigView<'a> {
+        let (session, shows_labels) = (self.session.as_deref(), self.client != Client::EarlierCli);
+        ConfigView { view, session, shows_labels, cache: &self.cache, pool_summaries: OnceCell::new() }
+    }
+}
+
 /// A view of the state, and what is computed from it once for all objects of a response.
 pub struct ConfigView<'a> {
-    view: &'a View<'a>,
-    pub(super) session: Option<&'a Session>,
+    pub(crate) view: &'a View<'a>,
+    pub(crate) session: Option<&'a Session>,
+    shows_labels: bool,
     cache: &'a PoolSummaries,
     pool_summaries: OnceCell<Arc<BTreeMap<PoolName, PoolSummary>>>,
 }
 
 impl<'a> ConfigView<'a> {
-    pub(super) fn new(view: &'a View<'a>, cache: &'a PoolSummaries, session: Option<&'a Session>) -> Self {
-        Self { view, session, cache, pool_summaries: OnceCell::new() }
-    }
-
-    pub(super) fn state(&self) -> &'a engine::State {
+    pub(crate) fn state(&self) -> &'a engine::State {
         self.view.state
     }
 
@@ -160,14 +178,13 @@ impl<'a> ConfigView<'a> {
         self.pool_summaries.get_or_init(|| self.cache.get(self.view)).get(pool)
     }
 
-    pub(super) fn object<T: ConfigObject>(&self, stored: &Stored<'_, T>) -> T {
+    pub(crate) fn object<T: ConfigObject>(&self, stored: &Stored<'_, T>) -> T {
+        let name = WorkloadName::new(stored.name.text()).expect("names of workloads allow all that these names allow");
+        let labels = self.state().metadata.get(T::KIND, name.as_str()).filter(|_| self.shows_labels);
         let metadata = Metadata {
-            name: WorkloadName::new(stored.name.text()).expect("names of workloads allow all that these names allow"),
-            namespace: None,
-            uid: None,
             resource_version: Some(stored.version.to_string()),
             creation_timestamp: stored.created_at.map(words::timestamp),
-            deletion_timestamp: None,
+            ..Metadata::named(name, None).with(labels.map(|labels| &*labels.client))
         };
         T::new(metadata, stored.spec.clone(), T::status(self, stored))
     }

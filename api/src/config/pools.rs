@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 
 use engine::State;
+use engine::access::Target;
 use engine::commands::{Command, DeletionTarget, Expect, Refusal};
 use engine::plan::PoolSummary;
 use engine::state::pools::Pools;
+use protocol::access::Role;
 use protocol::api::Metadata;
 use protocol::ids::{LogIndex, PoolName};
 use protocol::pool::objects::{POOL_KIND, PoolObject, PoolPart, PoolStatus, Raised};
@@ -35,6 +37,15 @@ impl ConfigObject for PoolObject {
     fn find<'a>(state: &'a State, name: &'a PoolName) -> Result<Stored<'a, Self>, Refusal> {
         let spec = state.pools.spec(name).ok_or_else(|| state.pools.unknown_pool(name))?;
         Ok(stored(&state.pools, name, spec))
+    }
+
+    // A patch reads the pool, and needs no binding either.
+    fn is_visible(view: &ConfigView<'_>, stored: &Stored<'_, Self>) -> bool {
+        let pools = &view.state().pools;
+        view.session.map(|session| &session.rights).is_none_or(|rights| {
+            rights.allow(Role::Viewer, Target::Shared, pools)
+                || rights.check_pool(stored.name, Some(stored.spec), pools).is_ok()
+        })
     }
 
     fn status(view: &ConfigView<'_>, stored: &Stored<'_, Self>) -> Option<PoolStatus> {

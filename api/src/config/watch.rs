@@ -9,41 +9,29 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::header;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use bytes::Bytes;
 use futures_util::stream;
 use protocol::api::API_VERSION;
 use protocol::ids::LogIndex;
+use serde_json::Value;
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::time::Instant;
 
-use super::ConfigObject;
 use crate::errors::ApiError;
+use crate::kubernetes::{Format, name_of, version_of};
 use crate::params::Params;
 use crate::{Api, watch};
 use coordinator::handle::{Change, Consistency, View};
 
 /// All objects of a kind by name.
-pub(super) type Objects = BTreeMap<String, Versioned>;
+pub(crate) type Objects = BTreeMap<String, Value>;
 
-/// An object as JSON, with its version.
-pub(super) struct Versioned {
-    version: String,
-    object: serde_json::Value,
-}
-
-type ReadObjects = Arc<dyn Fn(&View<'_>) -> Objects + Send + Sync>;
+pub(crate) type ReadObjects = Arc<dyn Fn(&View<'_>) -> Objects + Send + Sync>;
 
 /// Returns objects by name.
-pub(super) fn by_name<T: ConfigObject>(objects: Vec<T>) -> Objects {
-    let versioned = objects.into_iter().map(|object| {
-        let metadata = object.metadata();
-        let (name, version) = (metadata.name.to_string(), metadata.resource_version.clone().unwrap_or_default());
-        let object = serde_json::to_value(&object).expect("the API's objects have text keys only, so they serialise");
-        (name, Versioned { version, object })
-    });
-    versioned.collect()
+pub(crate) fn by_name(objects: impl IntoIterator<Item = Value>) -> Objects {
+    objects.into_iter().map(|object| (name_of(&object).to_owned(), object)).collect()
 }
 
 /// Responds to a watch on `kind`.
@@ -57,120 +45,103 @@ pub(super) async fn respond(
     params: &Params,
     read: impl Fn(&View<'_>) -> Objects + Send + Sync + 'static,
 ) -> Result<Response, ApiError> {
-    let read: ReadObjects = Arc::new(read);
+    let (read, format): (ReadObjects, _) = (Arc::new(read), Format::plain(API_VERSION, kind));
     let changes = api.handle().watch();
     let first = read.clone();
     let found = api.read_aside(params.consistency()?, move |view| (first(view), last_change(view), view.state.applied));
-    let (objects, changed, applied) = found.await?;
+    let (sent, changed, applied) = found.await?;
     let pending = match params.parsed::<u64>("resourceVersion")?.filter(|v| *v > 0) {
-        Some(since) if since < changed.0 => {
-            return Err(ApiError::Expired(format!(
-                "pools, ownership rules, data locations or bindings changed at version {changed}, after version {since}: list again and watch from the \
-                 list's version"
-            )));
-        }
+        Some(since) if since < changed.0 => return Err(expired(LogIndex(since), changed)),
         Some(since) => {
             watch::check_reached(&api, LogIndex(since)).await?;
             String::new()
         }
-        None => {
-            let mut lines: String = objects.values().map(|o| watch::line("ADDED", &o.object).to_string()).collect();
-            lines.push_str(&bookmark(kind, applied));
-            lines
-        }
+        None => sent.values().map(|object| format.line("ADDED", object)).chain([format.bookmark(applied)]).collect(),
     };
-    let until = params.parsed::<u64>("timeoutSeconds")?.map(|s| Instant::now() + Duration::from_secs(s));
-    let next_bookmark = Instant::now() + api.settings().heartbeat;
-    let watcher = ConfigWatcher {
-        api,
-        kind,
-        read,
-        changes,
-        sent: objects,
-        applied,
-        pending: Some(pending),
-        next_bookmark,
-        until,
-    };
-    let body = Body::from_stream(stream::unfold(watcher, |mut w| async move {
-        let chunk = w.next().await?;
-        Some((Ok::<_, std::convert::Infallible>(chunk), w))
-    }));
-    Ok(([(header::CONTENT_TYPE, "application/json"), (header::CACHE_CONTROL, "no-store")], body).into_response())
+    Ok(ConfigWatcher { api, format, read, changes, sent, applied, pending }.response(params.timeout()?))
+}
+
+/// Returns the error for a watch that would miss a change.
+pub(crate) fn expired(since: LogIndex, changed: LogIndex) -> ApiError {
+    ApiError::Expired(format!(
+        "pools, ownership rules, data locations or bindings changed at version {changed}, after version {since}: list again and watch from the \
+         list's version"
+    ))
 }
 
 /// Returns the version of the last change of any configuration object.
-fn last_change(view: &View<'_>) -> LogIndex {
+pub(crate) fn last_change(view: &View<'_>) -> LogIndex {
     view.state.pools.version.max(view.state.data.version).max(view.state.access.version)
 }
 
-fn bookmark(kind: &str, version: LogIndex) -> Arc<str> {
-    let metadata = serde_json::json!({"resourceVersion": version.to_string()});
-    watch::line("BOOKMARK", &serde_json::json!({"apiVersion": API_VERSION, "kind": kind, "metadata": metadata}))
-}
-
-struct ConfigWatcher {
-    api: Api,
-    kind: &'static str,
-    read: ReadObjects,
-    changes: broadcast::Receiver<Change>,
-    /// The objects as the client knows them.
-    sent: Objects,
-    applied: LogIndex,
-    pending: Option<String>,
-    next_bookmark: Instant,
-    until: Option<Instant>,
+/// An open watch.
+pub(crate) struct ConfigWatcher {
+    pub api: Api,
+    pub format: Format,
+    pub read: ReadObjects,
+    pub changes: broadcast::Receiver<Change>,
+    /// The objects as the client knows them, once it has the pending lines.
+    pub sent: Objects,
+    pub applied: LogIndex,
+    pub pending: String,
 }
 
 impl ConfigWatcher {
+    /// Returns the response, which ends after `timeout` if one is given.
+    pub(crate) fn response(self, timeout: Option<Duration>) -> Response {
+        let until = timeout.map(|timeout| Instant::now() + timeout);
+        let heartbeat = self.api.settings().heartbeat;
+        let mut bookmarks = tokio::time::interval_at(Instant::now() + heartbeat, heartbeat);
+        bookmarks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        watch::response(Body::from_stream(stream::unfold(
+            (self, bookmarks),
+            move |(mut watcher, mut bookmarks)| async move {
+                let chunk = watcher.next(&mut bookmarks, until).await?;
+                Some((Ok::<_, std::convert::Infallible>(chunk), (watcher, bookmarks)))
+            },
+        )))
+    }
+
     /// Returns the next lines, or `None` at the end.
-    async fn next(&mut self) -> Option<Bytes> {
-        if let Some(lines) = self.pending.take().filter(|l| !l.is_empty()) {
-            return Some(lines.into());
-        }
-        loop {
-            let stopping = self.api.settings().stopping.clone();
-            let end = self.until.unwrap_or_else(|| self.next_bookmark + Duration::from_secs(1));
+    async fn next(&mut self, bookmarks: &mut tokio::time::Interval, until: Option<Instant>) -> Option<Bytes> {
+        let (mut lines, stopping) = (std::mem::take(&mut self.pending), self.api.settings().stopping.clone());
+        while lines.is_empty() {
             tokio::select! {
                 changed = self.changes.recv() => match changed {
-                    Ok(change) if !change.changed.has_configuration() => {}
-                    Ok(_) | Err(RecvError::Lagged(_)) => {
-                        let lines = self.differences().await?;
-                        if !lines.is_empty() {
-                            return Some(lines.into());
-                        }
-                    }
+                    Ok(Change { changed, .. }) if !changed.has_configuration() && changed.clusters.is_empty() => {}
+                    Ok(_) | Err(RecvError::Lagged(_)) => lines = self.differences().await?,
                     Err(RecvError::Closed) => return None,
                 },
                 () = stopping.cancelled() => return None,
-                () = tokio::time::sleep_until(self.next_bookmark) => {
-                    self.next_bookmark = Instant::now() + self.api.settings().heartbeat;
-                    return Some(Bytes::from(bookmark(self.kind, self.applied).to_string()));
-                }
-                () = tokio::time::sleep_until(end) => if self.until.is_some() { return None },
+                _ = bookmarks.tick() => lines = self.format.bookmark(self.applied),
+                () = tokio::time::sleep_until(until.unwrap_or_else(Instant::now)), if until.is_some() => return None,
             }
         }
+        Some(lines.into())
     }
 
     /// Returns the events that bring the client up to date.
     async fn differences(&mut self) -> Option<String> {
         let read = self.read.clone();
-        let found =
-            self.api.read_aside(Consistency::Stale, move |view| (read(view), last_change(view), view.state.applied));
+        let found = self.api.read_aside(Consistency::Stale, move |view| {
+            (read(view), last_change(view).max(view.state.metadata.last_deletion), view.state.applied)
+        });
         let (objects, changed, applied) = found.await.ok()?;
-        let mut lines = String::new();
-        for (name, Versioned { version, object }) in &objects {
+        let mut events = vec![];
+        for (name, object) in &objects {
             match self.sent.get(name) {
-                None => lines.push_str(&watch::line("ADDED", object)),
-                Some(sent) if sent.version != *version => lines.push_str(&watch::line("MODIFIED", object)),
+                None => events.push(("ADDED", object)),
+                Some(sent) if version_of(sent) != version_of(object) => events.push(("MODIFIED", object)),
                 Some(_) => {}
             }
         }
         for (_, deleted) in self.sent.iter_mut().filter(|(name, _)| !objects.contains_key(*name)) {
-            // Clients continue from the version of the last event that they received.
-            deleted.object["metadata"]["resourceVersion"] = changed.to_string().into();
-            lines.push_str(&watch::line("DELETED", &deleted.object));
+            deleted["metadata"]["resourceVersion"] = changed.max(version_of(deleted)).to_string().into();
+            events.push(("DELETED", deleted));
         }
+        // Clients continue from the version of the last event that they received.
+        events.sort_by_key(|(_, object)| version_of(object));
+        let lines = events.into_iter().map(|(event, object)| self.format.line(event, object)).collect();
         (self.sent, self.applied) = (objects, applied);
         Some(lines)
     }

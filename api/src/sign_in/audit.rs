@@ -94,9 +94,10 @@ impl<'a> Entry<'a> {
 
 impl Drop for Entry<'_> {
     fn drop(&mut self) {
-        // A backup changes nothing, but has everybody's workloads. A simulation is a read with a body.
-        let is_recorded =
-            |route: &Route| route.kind == "backups" || (!route.method.is_safe() && route.verb != "simulate");
+        // A backup changes nothing, but has everybody's workloads. Simulations and reviews are reads with a body.
+        let is_recorded = |route: &Route| {
+            route.kind == "backups" || (!route.method.is_safe() && !["simulate", "review"].contains(&route.verb))
+        };
         if self.is_omitted || !(is_refusal(self.event.code) || self.route.is_some_and(is_recorded)) {
             return;
         }

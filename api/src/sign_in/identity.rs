@@ -32,14 +32,24 @@ pub(crate) async fn whoami(api: Api) -> Result<Json<WhoAmI>, ApiError> {
 
 /// `GET /auth/can-i?verb=&kind=&namespace=&pool=`
 pub(crate) async fn can_i(api: Api, Query(params): Query<Params>) -> Result<Json<Permission>, ApiError> {
-    let route = find(&api, params.text("verb").unwrap_or_default(), params.text("kind").unwrap_or_default())?.clone();
+    let (verb, kind) = (params.text("verb").unwrap_or_default(), params.text("kind").unwrap_or_default());
     let (namespace, pool) = (params.parsed::<Namespace>("namespace")?, params.parsed::<PoolName>("pool")?);
-    let Some(session) = api.session().cloned() else { return Ok(Json(Permission { allowed: true, reason: None })) };
-    let check = move |state: &State| {
-        check(&route, namespace.as_ref(), pool.as_ref(), &state.access.rights(&session.caller), state)
-    };
-    let refusal = api.read(Consistency::Linearizable, move |view| check(view.state)).await?.err();
-    Ok(Json(Permission { allowed: refusal.is_none(), reason: refusal.map(|refusal| refusal.to_string()) }))
+    let route = find(&api, verb, kind)?;
+    let state = api.read(Consistency::Linearizable, |view| view.state.clone()).await?;
+    Ok(Json(permission(&api, &state, route, namespace.as_ref(), pool.as_ref())))
+}
+
+/// Returns whether the request's user may use a route.
+pub(crate) fn permission(
+    api: &Api,
+    state: &State,
+    route: &Route,
+    namespace: Option<&Namespace>,
+    pool: Option<&PoolName>,
+) -> Permission {
+    let rights = api.session().map(|session| state.access.rights(&session.caller));
+    let refusal = rights.and_then(|rights| check(route, namespace, pool, &rights, state).err());
+    Permission { allowed: refusal.is_none(), reason: refusal.map(|refusal| refusal.to_string()) }
 }
 
 /// Checks an action as its route and the engine would.
@@ -68,7 +78,7 @@ fn check(
 }
 
 /// Finds the route of an action. It also knows the words of the CLI and of kubectl.
-fn find<'a>(api: &'a Api, verb: &str, kind: &str) -> Result<&'a Route, ApiError> {
+pub(crate) fn find<'a>(api: &'a Api, verb: &str, kind: &str) -> Result<&'a Route, ApiError> {
     let kind = kind.to_lowercase();
     let (verb, kind) = match (verb, kind.trim_end_matches('s')) {
         ("logs", _) => ("get", "log"),

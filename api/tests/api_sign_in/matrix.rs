@@ -8,6 +8,15 @@ use super::{Site, job, object};
 
 const ROLES: [&str; 4] = ["viewer", "submitter", "operator", "admin"];
 
+/// The paths and plurals of the kinds that are made from workloads.
+const VIEWS: [(&str, &str); 5] = [
+    ("/apis/batch/v1", "jobs"),
+    ("/apis/ray.io/v1", "rayjobs"),
+    ("/apis/sparkoperator.k8s.io/v1beta2", "sparkapplications"),
+    ("/api/v1", "pods"),
+    ("/api/v1", "events"),
+];
+
 /// The object of a route, which decides the scopes that allow it.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Object {
@@ -32,12 +41,22 @@ enum Object {
 /// Returns the lowest role and the object of a route, as `docs/access.md` has them. This list is independent of
 /// the one in the API, so a new route needs an entry here too.
 fn expected(route: &Route) -> (&'static str, Object) {
-    let path = route
-        .path
-        .replace(api::ROOT, "…")
-        .replace("/namespaces/{namespace}/workloads", "/W")
-        .replace("/{namespace}", "");
+    if ["get discovery", "review permissions", "review sessions"].contains(&&*format!("{} {}", route.verb, route.kind))
+    {
+        return ("", Object::Own);
+    }
+    // Other kinds that are made from workloads need the same roles.
+    let path = VIEWS.iter().fold(route.path.clone(), |path, (root, plural)| match path.strip_prefix(root) {
+        Some(rest) if route.kind == *plural => format!("…{}", rest.replace(plural, "workloads")),
+        _ => path,
+    });
+    let path =
+        path.replace(api::ROOT, "…").replace("/namespaces/{namespace}/workloads", "/W").replace("/{namespace}", "");
+    let path = path.trim_end_matches("/status").trim_end_matches("/log");
     match (route.method.as_str(), path.trim_end_matches("/{name}")) {
+        ("GET", "/api/v1/namespaces") => ("viewer", Object::Shared),
+        ("PUT" | "PATCH", "…/W") => ("submitter", Object::Workload),
+        ("PUT" | "PATCH", "…/clusters") => ("operator", Object::Everything),
         ("GET", "/healthz" | "/readyz" | "/.well-known/openid-configuration" | "/openid/v1/jwks") => {
             ("", Object::Public)
         }
@@ -59,11 +78,11 @@ fn expected(route: &Route) -> (&'static str, Object) {
         }
         ("POST", "…/clusters/{name}/cordon" | "…/clusters/{name}/uncordon" | "…/clusters/{name}/drain")
         | ("DELETE", "…/clusters")
-        | ("POST" | "PUT" | "DELETE", "…/datalocations") => ("operator", Object::Everything),
-        ("POST" | "PUT" | "DELETE", "…/resourcepools") => ("admin", Object::Pool),
-        ("POST" | "PUT" | "DELETE", "…/ownershiprules") => ("admin", Object::WholeNamespace),
+        | ("POST" | "PUT" | "PATCH" | "DELETE", "…/datalocations") => ("operator", Object::Everything),
+        ("POST" | "PUT" | "PATCH" | "DELETE", "…/resourcepools") => ("admin", Object::Pool),
+        ("POST" | "PUT" | "PATCH" | "DELETE", "…/ownershiprules") => ("admin", Object::WholeNamespace),
         ("GET", "…/accessbindings") if !path.ends_with("{name}") => ("admin", Object::Shared),
-        ("GET" | "POST" | "PUT" | "DELETE", "…/accessbindings") => ("admin", Object::Workload),
+        ("GET" | "POST" | "PUT" | "PATCH" | "DELETE", "…/accessbindings") => ("admin", Object::Workload),
         ("GET", "/backup" | "/audit") | ("POST", "/upgrade" | "/revocations") | ("DELETE", "/auth/tokens") => {
             ("admin", Object::Everything)
         }
@@ -84,8 +103,8 @@ fn scopes() -> [(&'static str, Value, &'static [Object]); 6] {
     ]
 }
 
-/// Returns a valid path and body for a route.
-fn request(route: &Route) -> (String, Value) {
+/// Returns a valid path and body for a route. `event` is the name of an event.
+fn request(route: &Route, event: &str) -> (String, Value) {
     let scope = json!({"role": "viewer", "subjects": [{"kind": "User", "name": "x"}], "namespaces": ["team-a"], "pools": ["research"]});
     let mut new = job("new", json!({"pool": "research"}));
     new["metadata"]["namespace"] = json!("team-a");
@@ -100,29 +119,76 @@ fn request(route: &Route) -> (String, Value) {
         (_, "clusters" | "nodes") => ("east", Value::Null),
         (_, "revocations") => ("", json!({"identity": "cluster/east"})),
         ("create", "workloads") => ("", json!({"kind": "List", "items": [new]})),
+        (_, kind @ ("jobs" | "rayjobs" | "sparkapplications")) => {
+            (kind, native(kind, if route.verb == "create" { "new" } else { kind }))
+        }
+        (_, "pods") => ("train-0", Value::Null),
+        (_, "events") => (event, Value::Null),
+        ("update", "workloads") => ("train", job("train", json!({}))),
         ("forget", _) => ("train", json!({"reason": "it is gone"})),
         _ => ("train", Value::Null),
     };
-    let has_body = ["POST", "PUT"].contains(&route.method.as_str());
-    (route.path.replace("{namespace}", "team-a").replace("{name}", name), if has_body { body } else { Value::Null })
+    let body = match route.method.as_str() {
+        "POST" | "PUT" => body,
+        "PATCH" => json!({"metadata": {"labels": {"changed": "yes"}}}),
+        _ => Value::Null,
+    };
+    let mut path = route.path.replace("{namespace}", "team-a").replace("{name}", name);
+    if route.verb == "deletecollection" {
+        path += &format!("?fieldSelector=metadata.name={name}");
+    }
+    (path, body)
+}
+
+/// Returns a manifest of this kind for the pool `research`.
+pub fn native(plural: &str, name: &str) -> Value {
+    let template =
+        json!({"spec": {"restartPolicy": "Never", "containers": [{"name": "main", "image": "train-command"}]}});
+    let (api_version, kind, spec) = match plural {
+        "jobs" => ("batch/v1", "Job", json!({"template": template})),
+        "rayjobs" => (
+            "ray.io/v1",
+            "RayJob",
+            json!({"entrypoint": "x", "rayClusterSpec": {"headGroupSpec": {"template": template}}}),
+        ),
+        _ => {
+            let spec = json!({"type": "Python", "mode": "cluster", "image": "train-command", "sparkVersion": "4.0.1",
+                "mainApplicationFile": "local:///a.py", "driver": {}, "executor": {}});
+            ("sparkoperator.k8s.io/v1beta2", "SparkApplication", spec)
+        }
+    };
+    let metadata = json!({"name": name, "labels": {"tidewater.dev/pool": "research"}});
+    json!({"apiVersion": api_version, "kind": kind, "metadata": metadata, "spec": spec})
 }
 
 async fn site() -> Site {
     let site = Site::start().await;
-    for route in api::routes::table().all().filter(|route| route.verb == "update" && route.kind != "resourcepools") {
-        site.create(route.kind, request(route).1).await;
+    let is_needed = |route: &&Route| {
+        route.verb == "update" && ["ownershiprules", "datalocations", "accessbindings"].contains(&route.kind)
+    };
+    for route in api::routes::table().all().filter(is_needed) {
+        site.create(route.kind, request(route, "").1).await;
     }
     site.create_token(&site.root, json!({"name": "robot"})).await;
     site.create("namespaces/team-a/workloads", job("train", json!({"data": [{"name": "corpus"}]}))).await;
     site.core.place().await;
     site.create("namespaces/team-a/workloads", job("covert", json!({"data": [{"name": "corpus"}]}))).await;
+    for (root, plural) in &VIEWS[..3] {
+        let created =
+            site.ask(&site.root, "POST", &format!("{root}/namespaces/team-a/{plural}"), &native(plural, plural)).await;
+        assert_eq!(created.code, 201, "{}", created.body);
+    }
     site.core.set(|switches| switches.log = vec![Ok(b"train-command".to_vec())]);
     site
 }
 
 /// Returns the status and the beginning of a response.
 async fn send(site: &Site, token: &str, route: &Route, query: &str) -> (u16, String) {
-    let (path, body) = request(route);
+    let mut event = Value::Null;
+    if route.kind == "events" {
+        event = site.get(&site.root, "/api/v1/events?fieldSelector=involvedObject.name=train").await.json();
+    }
+    let (path, body) = request(route, event["items"][0]["metadata"]["name"].as_str().unwrap_or_default());
     if path == "/events" {
         let mut events = site.stream(token, &path).await;
         let mut text = String::new();
@@ -138,7 +204,8 @@ async fn send(site: &Site, token: &str, route: &Route, query: &str) -> (u16, Str
             [("authorization", bearer.as_str()), ("connection", "upgrade"), ("upgrade", api::dashboard::PROTOCOL)];
         return (site.api.stream_with(route.method.as_str(), &path, &headers).await.code, String::new());
     }
-    let answer = site.ask(token, route.method.as_str(), &format!("{path}{query}"), &body).await;
+    let path = format!("{path}{}", if path.contains('?') { query.replace('?', "&") } else { query.into() });
+    let answer = site.ask(token, route.method.as_str(), &path, &body).await;
     (answer.code, answer.body)
 }
 
@@ -172,7 +239,11 @@ async fn every_route_allows_exactly_its_roles_and_scopes() {
                 && (matches!(object, Object::Public | Object::Own | Object::Shared) || objects.contains(&object));
             let (code, body) = send(&site, &site.token(user), route, if is_allowed { "?dryRun=All" } else { "" }).await;
             // Objects that the user may not see are missing.
-            let is_refused = code == 403 || (code == 404 && matches!(object, Object::Workload));
+            let is_refused = code == 403
+                || (code == 404
+                    && (object == Object::Workload || route.verb == "patch")
+                    && !body.contains("has no log"))
+                || (route.verb == "deletecollection" && body.contains(r#""items":[]"#));
             let reveals =
                 !objects.contains(&Object::Workload) && (body.contains("covert") || body.contains("train-command"));
             let lacks_remedy = code == 403 && !body.is_empty() && !body.contains("needs an AccessBinding");

@@ -20,6 +20,8 @@ use tokio_util::sync::CancellationToken;
 use crate::api_core::http::{Answer, Served, Streamed, serve};
 use crate::api_core::{Core, info, node};
 
+pub use matrix::native;
+
 /// A federation with 8 GPUs, the pools `ml`, `ml/research` and `other`, and the admin `root`.
 struct Site {
     core: Core,
@@ -110,8 +112,9 @@ impl Site {
 
     async fn ask(&self, token: &str, method: &str, path: &str, body: &Value) -> Answer {
         let (bearer, body) = (format!("Bearer {token}"), if body.is_null() { String::new() } else { body.to_string() });
-        let headers = [("authorization", bearer.as_str())];
-        self.api.ask(method, &path.replace('…', ROOT), &headers[..usize::from(!token.is_empty())], &body).await
+        let content_type = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
+        let headers = [("content-type", content_type), ("authorization", bearer.as_str())];
+        self.api.ask(method, &path.replace('…', ROOT), &headers[..1 + usize::from(!token.is_empty())], &body).await
     }
 
     async fn get(&self, token: &str, path: &str) -> Answer {

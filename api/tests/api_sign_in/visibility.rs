@@ -21,6 +21,9 @@ async fn check_views(site: &Site, bob: &str, nameless: &[&str]) {
         "/",
         "…/datalocations",
         "…/clusters",
+        "…/workloads?labelSelector=!x",
+        "…/workloads?watch=true&timeoutSeconds=0&allowWatchBookmarks=true&resourceVersion=6",
+        "/api/v1/events",
         "…/workloads?watch=true&timeoutSeconds=0",
         "…/workloads?watch=true&timeoutSeconds=0&resourceVersion=6",
     ];
@@ -120,4 +123,17 @@ async fn archived_workloads_keep_their_pool_and_a_snapshot_keeps_all_rights() {
     assert_eq!(state.ended().count(), 0);
     let loaded: engine::State = decode_record(&encode_record(&state).unwrap()).unwrap();
     assert!(loaded == state);
+}
+
+#[tokio::test]
+async fn a_workload_moves_only_between_pools_of_its_editor_and_leaves_the_watches_of_others() {
+    let (site, bob) = site().await;
+    site.create("namespaces/team-b/workloads", job("own", json!({"pool": "research"}))).await;
+    let mut watch = site.stream(&bob, "…/workloads?watch=true&allowWatchBookmarks=false").await;
+    assert_eq!(watch.event().await.unwrap()["type"], "ADDED");
+    let (path, patch) = ("…/namespaces/team-b/workloads/own", json!({"spec": {"pool": "other"}}));
+    assert_eq!(site.ask(&bob, "PATCH", path, &patch).await.code, 403);
+    assert_eq!(site.ask(&site.root, "PATCH", path, &patch).await.code, 200);
+    let event = watch.event().await.unwrap();
+    assert!(event["type"] == "DELETED" && !event.to_string().contains("other"), "{event}");
 }

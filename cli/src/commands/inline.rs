@@ -233,14 +233,7 @@ impl Inline {
         Ok(Some(WorkloadObject {
             api_version: API_VERSION.into(),
             kind: "Workload".into(),
-            metadata: Metadata {
-                name,
-                namespace: Some(global.namespace()),
-                uid: None,
-                resource_version: None,
-                creation_timestamp: None,
-                deletion_timestamp: None,
-            },
+            metadata: Metadata::named(name, Some(global.namespace())),
             spec,
             status: None,
         }))

@@ -59,15 +59,14 @@ pub fn store_archived<E>(
     }
     let mut remains = remains.into_iter();
     let deleted = |gone: Gone| {
-        let (spec, pool) = match gone.remains {
-            Remains::Workload(workload) => (workload.spec.clone(), Some(workload.pool.clone())),
+        let last = match gone.remains {
+            Remains::Workload(workload) => Some(workload),
+            // If the log is applied again after a restart, the record may already be deleted.
             Remains::Archived(_) => {
-                let workload = remains.next().flatten().and_then(|bytes| decode_record::<Workload>(&bytes).ok());
-                // If the log is applied again after a restart, the record may already be deleted.
-                workload.map_or_else(Default::default, |workload| (workload.spec, Some(workload.pool)))
+                remains.next().flatten().and_then(|bytes| decode_record::<Workload>(&bytes).ok()).map(Arc::new)
             }
         };
-        DeletedWorkload { key: gone.key, uid: gone.uid, spec, pool }
+        DeletedWorkload { key: gone.key, uid: gone.uid, pool: last.as_ref().map(|last| last.pool.clone()), last }
     };
     Ok(gone.into_iter().map(deleted).collect())
 }
@@ -83,18 +82,18 @@ fn number(gone: &Gone) -> Option<u64> {
 /// ones are unknown.
 pub(super) fn deleted_between(before: &State, now: &State) -> Vec<DeletedWorkload> {
     let is_deleted = |key, uid| now.find(key).is_none_or(|there| there.uid() != uid);
-    let live = before.workloads().filter(|w| is_deleted(&w.key, w.uid));
+    let live = before.workloads.values().filter(|w| is_deleted(&w.key, w.uid));
     let live = live.map(|w| DeletedWorkload {
         key: w.key.clone(),
         uid: w.uid,
-        spec: w.spec.clone(),
+        last: Some(w.clone()),
         pool: Some(w.pool.clone()),
     });
     let archived = before.archive.all().iter().filter(|(key, archived)| is_deleted(key, archived.uid));
     live.chain(archived.map(|(key, archived)| DeletedWorkload {
         key: key.clone(),
         uid: archived.uid,
-        spec: Arc::default(),
+        last: None,
         pool: archived.pool().cloned(),
     }))
     .collect()

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use engine::commands::{Command, Refusal};
-use engine::state::{State, stored_size};
+use engine::state::State;
 use protocol::ids::Namespace;
 
 use super::{Now, Replica};
@@ -34,9 +34,8 @@ impl StorageLimits {
     /// Rejects a submission that exceeds a limit. A list counts as a whole.
     pub(super) fn check(&self, state: &State, command: &Command) -> Result<(), Refusal> {
         let mut added: BTreeMap<&Namespace, u64> = BTreeMap::new();
-        // A repeated submission adds nothing.
-        for (key, _, spec) in command.submissions().filter(|(_, uid, _)| !state.by_uid.contains_key(uid)) {
-            *added.entry(&key.namespace).or_default() += stored_size(spec);
+        for (namespace, bytes) in command.added_bytes(state) {
+            *added.entry(namespace).or_default() += bytes;
         }
         let check = |namespace: Option<&Namespace>, bytes: u64, most: u64| match state.stored_bytes(namespace) {
             stored if bytes > 0 && stored.saturating_add(bytes) > most => {

@@ -238,6 +238,9 @@ fn planned(command: &Command) -> Option<PlannedCommand> {
         | Command::CreateToken { .. }
         | Command::RevokeToken { .. }
         | Command::TokensUsed { .. }
+        | Command::WithMetadata { .. }
+        | Command::Edit(_)
+        | Command::LabelCluster { .. }
         | Command::Delete { .. }
         | Command::Forget { .. }
         | Command::SetPool { .. }

@@ -18,13 +18,21 @@ impl State {
         let of_owner = |owner: &Namespace| {
             rights.check("change this ownership rule", Role::Admin, Target::Workload(owner, None), &self.pools)
         };
-        match command {
+        match command.action() {
             Command::Submit { .. } | Command::SubmitList { .. } => Ok(()),
             Command::Cancel { key } | Command::CancelBy { key, .. } => {
                 self.check_workload(rights, "cancel this workload", Role::Submitter, key)
             }
             Command::Delete { key } | Command::DeleteExactly { what: DeletionTarget::Workload { key, .. }, .. } => {
                 self.check_workload(rights, "delete this workload", Role::Submitter, key)
+            }
+            Command::Edit(edit) => {
+                self.check_workload(rights, "change this workload", Role::Submitter, &edit.key)?;
+                let named = self.workload(&edit.key).map(|workload| &workload.spec.pool);
+                match edit.fields.as_ref().filter(|fields| named != Some(&fields.pool)) {
+                    Some(fields) => self.check_submission(rights, &edit.key, fields.pool.as_ref()),
+                    None => Ok(()),
+                }
             }
             Command::Forget { key, .. } => self.check_workload(rights, "forget this attempt", Role::Operator, key),
             Command::Resume { key, .. } => self.check_workload(rights, "resume this workload", Role::Operator, key),
@@ -40,7 +48,9 @@ impl State {
             | Command::DeleteExactly { what: DeletionTarget::Data(_), .. } => {
                 of_all("change data locations", Role::Operator)
             }
-            Command::Cordon { .. } | Command::RemoveCluster { .. } => of_all("change clusters", Role::Operator),
+            Command::Cordon { .. } | Command::RemoveCluster { .. } | Command::LabelCluster { .. } => {
+                of_all("change clusters", Role::Operator)
+            }
             Command::SetBinding { name, spec, .. } => self.check_binding(rights, name, Some(spec)),
             Command::DeleteBinding { name } | Command::DeleteExactly { what: DeletionTarget::Binding(name), .. } => {
                 self.check_binding(rights, name, None)

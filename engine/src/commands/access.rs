@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use protocol::access::BindingSpec;
+use protocol::access::{BINDING_KIND, BindingSpec};
 use protocol::ids::{BindingName, Uid, UnixMs, WorkloadKey};
 use protocol::workload::WorkloadSpec;
 
@@ -22,10 +22,10 @@ pub(super) struct CommandSender {
 }
 
 impl Command {
-    /// Returns the command without the user who sent it.
+    /// Returns the command without its user and metadata.
     pub fn action(&self) -> &Command {
         match self {
-            Command::As { command, .. } => command,
+            Command::As { command, .. } | Command::WithMetadata { command, .. } => command.action(),
             command => command,
         }
     }
@@ -69,7 +69,9 @@ impl CommandContext<'_> {
         spec: &BindingSpec,
         expect: Expect,
     ) -> Result<Outcome, Refusal> {
-        let current = self.state.access.bindings.get(name).map(|binding| (binding.spec == *spec, binding.version));
+        let before = self.state.access.bindings.get(name).map(|binding| (binding.spec == *spec, binding.version));
+        let current =
+            before.map(|(is_same, version)| (is_same && self.keeps_metadata(BINDING_KIND, name.as_str()), version));
         if let Some(version) = check_expected(current, expect, || format!("access binding {name}"))? {
             return Ok(Outcome::Set { version });
         }
@@ -79,6 +81,7 @@ impl CommandContext<'_> {
             });
         }
         self.state.access.set(name, spec.clone(), self.now, self.index);
+        self.store_metadata(BINDING_KIND, name.as_str(), before.map(|(is_same, _)| is_same));
         self.bindings_changed();
         Ok(Outcome::Set { version: self.index })
     }
@@ -88,6 +91,7 @@ impl CommandContext<'_> {
             .access
             .remove(name, self.index)
             .ok_or_else(|| Refusal::Missing { what: format!("access binding {name}") })?;
+        self.remove_metadata(BINDING_KIND, name.as_str());
         self.bindings_changed();
         Ok(Outcome::Done)
     }

@@ -2,6 +2,9 @@
 //! which also update versions, and collect the changes for watchers and the messages to agents. So
 //! no command can forget those.
 
+use std::sync::Arc;
+
+use protocol::api::ClientMetadata;
 use protocol::control::Order;
 use protocol::ids::{
     AttemptId, ClusterName, CommandNumber, DataName, LogIndex, Namespace, PoolName, UnixMs, WorkloadKey,
@@ -17,6 +20,8 @@ pub(super) struct CommandContext<'a> {
     pub(super) index: LogIndex,
     pub(super) now: UnixMs,
     pub(super) sender: Option<super::access::CommandSender>,
+    /// The metadata for the object that the command submits or sets.
+    pub(super) metadata: Option<Arc<ClientMetadata>>,
     effects: Vec<Effect>,
     changed: ChangedKeys,
     gone: Vec<Gone>,
@@ -31,6 +36,7 @@ impl<'a> CommandContext<'a> {
             index,
             now,
             sender: None,
+            metadata: None,
             effects: vec![],
             changed: ChangedKeys::default(),
             gone: vec![],
@@ -92,6 +98,11 @@ impl<'a> CommandContext<'a> {
     pub(super) fn add(&mut self, workload: Workload) {
         self.changed.workloads.insert(workload.key.clone());
         self.state.add(workload);
+    }
+
+    /// Marks an archived workload as changed.
+    pub(super) fn workload_changed(&mut self, key: &WorkloadKey) {
+        self.changed.workloads.insert(key.clone());
     }
 
     /// Marks a cluster as changed.

@@ -1,6 +1,7 @@
 //! Deletes a data location. Running workloads continue. Queued workloads that require it wait until
 //! it exists again.
 
+use protocol::data::DATA_KIND;
 use protocol::ids::DataName;
 
 use super::context::CommandContext;
@@ -12,6 +13,7 @@ impl CommandContext<'_> {
         if !self.state.data.remove(name, self.index) {
             return Err(DataFault::NoData { name: name.clone() }.into());
         }
+        self.remove_metadata(DATA_KIND, name.as_str());
         self.data_changed(name);
         Ok(Outcome::Done)
     }

@@ -1,6 +1,7 @@
 //! Deletes the ownership rule of a namespace.
 
 use protocol::ids::Namespace;
+use protocol::pool::objects::OWNERSHIP_KIND;
 
 use super::context::CommandContext;
 use super::{Outcome, Refusal};
@@ -12,6 +13,7 @@ impl CommandContext<'_> {
             return Err(PoolError::NoRule { owner: owner.clone() }.into());
         }
         self.state.pools.remove_owner(owner, self.index);
+        self.remove_metadata(OWNERSHIP_KIND, owner.as_str());
         self.owner_changed(owner);
         Ok(Outcome::Done)
     }

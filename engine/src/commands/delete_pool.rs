@@ -2,6 +2,7 @@
 //! lead to it.
 
 use protocol::ids::PoolName;
+use protocol::pool::objects::POOL_KIND;
 
 use super::context::CommandContext;
 use super::{Outcome, Refusal};
@@ -11,6 +12,7 @@ impl CommandContext<'_> {
         let live = self.state.usage(name).map_or(0, |usage| usage.live);
         self.state.pools.check_delete(name, live)?;
         self.state.pools.remove(name, self.index);
+        self.remove_metadata(POOL_KIND, name.as_str());
         self.pool_changed(name);
         Ok(Outcome::Done)
     }

@@ -61,6 +61,9 @@ impl CommandContext<'_> {
             }
             Command::RevokeToken { name } => self.revoke_token(name),
             Command::TokensUsed { names } => self.tokens_used(names),
+            Command::WithMetadata { metadata, command } => self.apply_with_metadata(metadata, command),
+            Command::Edit(edit) => self.edit(edit),
+            Command::LabelCluster { cluster, metadata, expect } => self.label_cluster(cluster, metadata, *expect),
         }
     }
 }

@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use protocol::access::BindingSpec;
+use protocol::api::ClientMetadata;
 use protocol::control::{AttemptReport, ClusterInfo, GroupPlacement};
 use protocol::data::DataSpec;
 use protocol::identity::Identity;
@@ -46,6 +47,7 @@ mod delete_exactly;
 mod delete_ownership_rule;
 mod delete_pool;
 mod dispatch;
+mod edit;
 mod end;
 mod end_drained;
 mod end_idle;
@@ -57,6 +59,7 @@ mod grant_credit;
 mod grow;
 mod join;
 mod lose_cluster;
+mod metadata;
 #[cfg(feature = "planted")]
 pub mod next;
 mod preempt;
@@ -77,6 +80,7 @@ mod submit_list;
 pub use applied::{Applied, ChangedKeys, Gone, Remains};
 pub use cordon::Cordoning;
 pub use delete_exactly::DeletionTarget;
+pub use edit::{Edit, EditableFields};
 pub use end::FREE_RETRIES;
 #[cfg(feature = "planted")]
 pub(crate) use end::end_attempt;
@@ -347,6 +351,27 @@ pub enum Command {
     TokensUsed {
         /// Their names.
         names: Vec<String>,
+    },
+    /// Stores metadata with the object that a command submits or sets.
+    #[n(51, level = 4)]
+    WithMetadata {
+        /// The metadata.
+        metadata: Arc<ClientMetadata>,
+        /// The command.
+        command: Box<Command>,
+    },
+    /// Changes a workload.
+    #[n(52, level = 4)]
+    Edit(Box<Edit>),
+    /// Changes the metadata of a cluster.
+    #[n(53, level = 4)]
+    LabelCluster {
+        /// The cluster.
+        cluster: ClusterName,
+        /// Its new metadata.
+        metadata: Arc<ClientMetadata>,
+        /// The condition for the change.
+        expect: Expect,
     },
 }
 

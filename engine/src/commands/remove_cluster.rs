@@ -12,7 +12,7 @@ use super::context::CommandContext;
 use super::cordon::unknown_cluster;
 use super::forget::MAX_REASON;
 use super::{Outcome, Refusal};
-use crate::state::{Removal, State};
+use crate::state::{CLUSTER_KIND, Removal, State};
 
 /// The most workloads that an error names.
 const MAX_LISTED: usize = 8;
@@ -55,6 +55,7 @@ impl CommandContext<'_> {
             let removal = Removal { at: self.now, reason, last_command: joined.last_command, readmitted: false };
             self.state.removed.insert(cluster.clone(), removal);
         }
+        self.remove_metadata(CLUSTER_KIND, cluster.as_str());
         self.cluster_changed(cluster);
         Ok(Outcome::Done)
     }

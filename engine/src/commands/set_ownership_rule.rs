@@ -2,6 +2,7 @@
 
 use protocol::ids::Namespace;
 use protocol::pool::OwnershipSpec;
+use protocol::pool::objects::OWNERSHIP_KIND;
 
 use super::context::CommandContext;
 use super::set_pool::check_expected;
@@ -14,12 +15,15 @@ impl CommandContext<'_> {
         spec: &OwnershipSpec,
         expect: Expect,
     ) -> Result<Outcome, Refusal> {
-        let current = self.state.pools.owners().get(owner).map(|rule| (&rule.spec == spec, rule.version));
+        let before = self.state.pools.owners().get(owner).map(|rule| (&rule.spec == spec, rule.version));
+        let current =
+            before.map(|(is_same, version)| (is_same && self.keeps_metadata(OWNERSHIP_KIND, owner.as_str()), version));
         if let Some(version) = check_expected(current, expect, || format!("the ownership rule of {owner}"))? {
             return Ok(Outcome::Set { version });
         }
         self.state.pools.check_owner(owner, spec)?;
         self.state.pools.set_owner(owner, spec.clone(), self.now, self.index);
+        self.store_metadata(OWNERSHIP_KIND, owner.as_str(), before.map(|(is_same, _)| is_same));
         self.owner_changed(owner);
         Ok(Outcome::Set { version: self.index })
     }

@@ -3,6 +3,7 @@
 
 use protocol::ids::{LogIndex, PoolName};
 use protocol::pool::PoolSpec;
+use protocol::pool::objects::POOL_KIND;
 
 use super::context::CommandContext;
 use super::{Expect, Outcome, Refusal};
@@ -10,7 +11,9 @@ use crate::state::pools::PoolError;
 
 impl CommandContext<'_> {
     pub(super) fn set_pool(&mut self, name: &PoolName, spec: &PoolSpec, expect: Expect) -> Result<Outcome, Refusal> {
-        let current = self.state.pools.get(name).map(|pool| (&pool.spec == spec, pool.version));
+        let before = self.state.pools.get(name).map(|pool| (&pool.spec == spec, pool.version));
+        let current =
+            before.map(|(is_same, version)| (is_same && self.keeps_metadata(POOL_KIND, name.as_str()), version));
         if let Some(version) = check_expected(current, expect, || format!("pool {name}"))? {
             return Ok(Outcome::Set { version });
         }
@@ -21,6 +24,7 @@ impl CommandContext<'_> {
             // Any change inserts the workload again, at its new position in the queue.
             self.change(&key, |_, _| {});
         }
+        self.store_metadata(POOL_KIND, name.as_str(), before.map(|(is_same, _)| is_same));
         self.pool_changed(name);
         Ok(Outcome::Set { version: self.index })
     }

@@ -49,10 +49,7 @@ impl CommandContext<'_> {
         if let Some(cycle) = self.state.dependency_cycle(key, &spec) {
             return Err(Refusal::Invalid(vec![dependency_cycle(&cycle)]));
         }
-        if spec.placement.same_cluster_as.as_ref() == Some(&key.name) {
-            let problem = "this is the workload itself, which could then never be placed: remove the field".into();
-            return Err(Refusal::Invalid(vec![SpecError { field: "spec.placement.sameClusterAs".into(), problem }]));
-        }
+        check_companion(key, &spec)?;
         if !spec.objects.is_empty() {
             let stored = self.store_contents(&key.namespace, &mut Arc::make_mut(&mut spec).objects, sent);
             stored.map_err(|problem| Refusal::Invalid(vec![SpecError { field: "spec.objects".into(), problem }]))?;
@@ -84,6 +81,8 @@ impl CommandContext<'_> {
             skipped: AttemptNumber(0),
             infrastructure_failures: 0,
             submitter,
+            metadata: self.metadata.clone(),
+            edits: 0,
         };
         workload.remember(TimelineEvent::Submitted, self.now);
         self.add(workload);
@@ -115,7 +114,7 @@ impl CommandContext<'_> {
     }
 
     /// Returns the pool that the workload names, or otherwise the one of its namespace.
-    fn pool_of(&self, key: &WorkloadKey, spec: &WorkloadSpec) -> Result<PoolName, Refusal> {
+    pub(super) fn pool_of(&self, key: &WorkloadKey, spec: &WorkloadSpec) -> Result<PoolName, Refusal> {
         let pools = &self.state.pools;
         let fault =
             |e: PoolError| Refusal::Invalid(vec![SpecError { field: "spec.pool".into(), problem: e.to_string() }]);
@@ -130,6 +129,15 @@ impl CommandContext<'_> {
         pools.check_may_submit(&pool, &key.namespace).map_err(fault)?;
         Ok(pool)
     }
+}
+
+/// Checks that a workload does not have to run beside itself.
+pub(super) fn check_companion(key: &WorkloadKey, spec: &WorkloadSpec) -> Result<(), Refusal> {
+    if spec.placement.same_cluster_as.as_ref() != Some(&key.name) {
+        return Ok(());
+    }
+    let problem = "this is the workload itself, which could then never be placed: remove the field".into();
+    Err(Refusal::Invalid(vec![SpecError { field: "spec.placement.sameClusterAs".into(), problem }]))
 }
 
 /// Returns the error for a workload that would wait for itself.

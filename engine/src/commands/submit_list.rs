@@ -3,11 +3,13 @@
 
 use std::sync::Arc;
 
-use protocol::ids::{Uid, WorkloadKey};
+use protocol::api::ClientMetadata;
+use protocol::ids::{Namespace, Uid, WorkloadKey};
 use protocol::workload::WorkloadSpec;
 
 use super::context::CommandContext;
 use super::{Command, Outcome, Refusal};
+use crate::state::{State, WorkloadRecord, stored_size};
 
 /// A workload of a list.
 #[derive(Debug, Clone, PartialEq, Eq, record::Record)]
@@ -18,6 +20,9 @@ pub struct Submission {
     pub uid: Uid,
     /// Its specification.
     pub spec: Arc<WorkloadSpec>,
+    /// Its labels and annotations.
+    #[n(3, default, level = 4)]
+    pub metadata: Option<Arc<ClientMetadata>>,
 }
 
 impl Command {
@@ -29,6 +34,31 @@ impl Command {
             _ => (None, &[][..]),
         };
         single.into_iter().chain(list.iter().map(|item| (&item.key, item.uid, &*item.spec)))
+    }
+
+    /// Returns the bytes that it adds to the workloads of namespaces. A repeated submission adds nothing.
+    pub fn added_bytes(&self, state: &State) -> Vec<(&Namespace, u64)> {
+        let bytes = |metadata: &Option<Arc<ClientMetadata>>| metadata.as_deref().map_or(0, ClientMetadata::bytes);
+        let is_new = |uid: &Uid| !state.by_uid.contains_key(uid);
+        match self {
+            Command::As { command, .. } => command.added_bytes(state),
+            Command::WithMetadata { metadata, command } => {
+                command.added_bytes(state).into_iter().map(|(at, added)| (at, added + metadata.bytes())).collect()
+            }
+            Command::Submit { key, uid, spec } if is_new(uid) => vec![(&key.namespace, stored_size(spec))],
+            Command::SubmitList { items, .. } => {
+                let new = items.iter().filter(|item| is_new(&item.uid));
+                new.map(|item| (&item.key.namespace, stored_size(&item.spec) + bytes(&item.metadata))).collect()
+            }
+            Command::Edit(edit) => {
+                let before = state.find(&edit.key).map_or(0, |record| match record {
+                    WorkloadRecord::InMemory(workload) => bytes(&workload.metadata),
+                    WorkloadRecord::Archived(_, archived) => bytes(&archived.metadata),
+                });
+                vec![(&edit.key.namespace, edit.metadata.bytes().saturating_sub(before))]
+            }
+            _ => vec![],
+        }
     }
 
     /// Returns true if it submits workloads. Such a command can be repeated: a UID creates only one.
@@ -46,7 +76,8 @@ impl CommandContext<'_> {
             .filter_map(|(namespace, object)| Some(((namespace, &*object.digest), object.content.as_ref()?)))
             .collect();
         let mut results = Vec::with_capacity(items.len());
-        for (index, Submission { key, uid, spec }) in items.iter().enumerate() {
+        for (index, Submission { key, uid, spec, metadata }) in items.iter().enumerate() {
+            self.metadata.clone_from(metadata);
             let result = self.submit(key, *uid, Arc::clone(spec), &sent);
             if let Err(cause) = &result
                 && let Some(before) = before.take()

@@ -8,11 +8,11 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use protocol::api::ClientMetadata;
 use protocol::ids::{ClusterName, LogIndex, PoolName, Uid, UnixMs, WorkloadKey};
 use record::Record;
 
 use super::codec::packed;
-use super::listing::stored_size;
 use super::{State, Workload};
 use crate::level::Level;
 use crate::lifecycle::Phase;
@@ -69,6 +69,9 @@ pub struct Archived {
     /// The encoded size of its specification, in bytes.
     pub(crate) bytes: u32,
     pub(crate) alike: Arc<SharedDetails>,
+    /// Its metadata, if that was changed after its record was written.
+    #[n(7, default, level = 4)]
+    pub metadata: Option<Arc<ClientMetadata>>,
 }
 
 impl Archived {
@@ -131,6 +134,7 @@ impl Archive {
             expires_at: workload.expires_at(),
             bytes: u32::try_from(bytes).unwrap_or(u32::MAX),
             alike: shared,
+            metadata: None,
         };
         self.by_key.insert(workload.key.clone(), archived);
         number
@@ -178,11 +182,21 @@ impl State {
     pub(crate) fn archive(&mut self, key: &WorkloadKey) -> Option<ArchivedWorkload> {
         let workload = self.workloads.remove(key)?;
         self.indices.remove(&workload);
-        let number = self.archive.add(&workload, stored_size(&workload.spec), self.level);
+        let number = self.archive.add(&workload, workload.stored_bytes(), self.level);
         if let Some(archived) = self.archive.get(key) {
             self.indices.insert_archived(key, archived);
         }
         Some(ArchivedWorkload { number, workload })
+    }
+
+    /// Replaces the metadata of an archived workload. That of its record still counts as stored.
+    pub(crate) fn relabel_archived(&mut self, key: &WorkloadKey, metadata: &Arc<ClientMetadata>, version: LogIndex) {
+        let Some(archived) = self.archive.by_key.get_mut(key) else { return };
+        self.indices.counts.remove(&key.namespace, archived.bytes.into());
+        let before = archived.metadata.replace(metadata.clone()).map_or(0, |before| before.bytes());
+        let bytes = (u64::from(archived.bytes) + metadata.bytes()).saturating_sub(before);
+        (archived.bytes, archived.version) = (u32::try_from(bytes).unwrap_or(u32::MAX), version);
+        self.indices.counts.add(&key.namespace, archived.bytes.into());
     }
 
     /// Deletes an archived workload.

@@ -13,7 +13,7 @@ use protocol::data::DataKey;
 use protocol::ids::{ClusterName, CommandNumber, DataName, LogIndex, Namespace, PoolName, Uid, UnixMs, WorkloadKey};
 
 use super::archive::{Archive, Archived};
-use super::listing::{Counts, stored_size};
+use super::listing::Counts;
 use super::live_indices::LiveIndices;
 use super::queue_entry::EquivalenceClasses;
 use super::{Attempt, State, Workload};
@@ -139,7 +139,7 @@ impl Indices {
     /// Counts a new workload.
     pub(super) fn count_new(&mut self, workload: &Workload) {
         self.mix.add_gang(&workload.spec.gang());
-        self.counts.add(&workload.key.namespace, stored_size(&workload.spec));
+        self.counts.add(&workload.key.namespace, workload.stored_bytes());
     }
 
     /// Stops counting a deleted workload, which had these requests and a specification of this
@@ -315,12 +315,19 @@ impl State {
             self.indices.count_deleted(
                 &key.namespace,
                 &GangRequest::of(&workload.spec.gang()),
-                stored_size(&workload.spec),
+                workload.stored_bytes(),
             );
             return self.workloads.remove(key);
         }
         self.indices.insert(workload);
         None
+    }
+
+    /// Counts a workload again whose specification or metadata has changed.
+    pub(crate) fn recount(&mut self, before: &Workload) {
+        let Some(now) = self.workloads.get(&before.key) else { return };
+        self.indices.count_deleted(&before.key.namespace, &GangRequest::of(&before.spec.gang()), before.stored_bytes());
+        self.indices.count_new(now);
     }
 
     /// Changes a workload whose live attempt keeps its members, and is neither stopped nor ended. Of all

@@ -147,7 +147,12 @@ impl State {
         self.indices.counts.of(namespace).workloads
     }
 
-    /// Returns the total size of their specifications, in bytes.
+    /// Returns the namespaces that have workloads.
+    pub fn namespaces(&self) -> impl Iterator<Item = &Namespace> {
+        self.indices.counts.by_namespace.keys()
+    }
+
+    /// Returns the total size of the specifications and metadata in a namespace, or in all, in bytes.
     pub fn stored_bytes(&self, namespace: Option<&Namespace>) -> u64 {
         self.indices.counts.of(namespace).bytes
     }

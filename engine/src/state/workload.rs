@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use protocol::api::ClientMetadata;
 use protocol::ids::{AttemptId, AttemptNumber, LogIndex, PoolName, Uid, UnixMs, WorkloadKey, WorkloadName};
 use protocol::workload::WorkloadSpec;
 use record::Record;
@@ -80,9 +81,22 @@ pub struct Workload {
     #[serde(skip)]
     #[n(23, default, level = 4)]
     pub submitter: Option<Arc<crate::access::Submitter>>,
+    /// Its labels, and whatever else clients store with it.
+    #[serde(skip)]
+    #[n(24, default, level = 4)]
+    pub metadata: Option<Arc<ClientMetadata>>,
+    /// How often its specification was changed.
+    #[serde(skip)]
+    #[n(25, default, level = 4)]
+    pub edits: u32,
 }
 
 impl Workload {
+    /// Returns the size that counts against the storage limits.
+    pub(crate) fn stored_bytes(&self) -> u64 {
+        super::stored_size(&self.spec) + self.metadata.as_deref().map_or(0, ClientMetadata::bytes)
+    }
+
     /// Returns the attempt that may be alive.
     pub fn live_attempt(&self) -> Option<&Attempt> {
         self.attempts.last().filter(|a| a.ended_at.is_none())

@@ -6,9 +6,11 @@ use std::collections::BTreeMap;
 
 use engine::State;
 use engine::commands::{Binding, Command, Cordoning, Expect, Fence, GrantCredit, Growth, Preemption};
+use engine::commands::{Edit, EditableFields};
 use engine::plan::{Plan, PlanCache, PlanLimits, PlannerMemory, RECLAIM_AFTER_MS, plan_again, plan_on, plan_within};
 use engine::state::pools::CreditGrant;
 use engine::state::{Attempt, Workload};
+use protocol::api::ClientMetadata;
 use protocol::codec::{decode_record, encode_record};
 use protocol::control::{AttemptReport, GroupPlacement, NodeShare, Resized};
 use protocol::data::{DataKey, DataSpec, DataUri};
@@ -266,6 +268,17 @@ impl History {
                     uri: data_uri(DATA[*name]),
                 };
                 Command::SetData { name: data_name(DATA[*name]), spec: Box::new(spec), expect: Expect::Any }
+            }
+            Op::Edit { name, priority, pool } => {
+                let record = self.state.find(&key(NAMES[*name]))?;
+                let fields = self.state.workload(record.key()).filter(|_| *pool <= POOLS.len()).map(|workload| {
+                    let pool = POOLS.get(*pool).map(|pool| script::pool(pool).into());
+                    EditableFields { priority: *priority, pool, ..EditableFields::of(&workload.spec) }
+                });
+                let labels = [("priority".to_owned(), "x".repeat(*pool))].into();
+                let metadata = ClientMetadata { labels, ..ClientMetadata::default() }.into();
+                let (key, uid, version) = (record.key().clone(), record.uid(), record.version());
+                Command::Edit(Box::new(Edit { key, uid, version, fields, metadata }))
             }
             Op::DeleteData { name } => Command::DeleteData { name: data_name(DATA[*name]) },
             Op::GrowAgain { which } => {

@@ -239,7 +239,9 @@ fn check_archive(before: &State, command: &Command, applied: &Applied, after: &S
         let new = after.archive.get(key);
         let is_due = matches!(command, Command::Expire { .. }) && old.expires_at.is_some_and(|at| at <= after.now);
         let asked = is_due || matches!(command, Command::Delete { key: asked } if asked == key);
-        ensure!(new == Some(old) || (new.is_none() && asked), "{key} changed in the archive");
+        let is_relabelled = matches!(command, Command::Edit(edit) if edit.key == *key)
+            && new.is_some_and(|new| (new.number, new.uid, new.phase) == (old.number, old.uid, old.phase));
+        ensure!(new == Some(old) || is_relabelled || (new.is_none() && asked), "{key} changed in the archive");
         let announced = applied.gone.iter().any(|gone| gone.remains == Remains::Archived(old.number));
         ensure!(new.is_some() || announced, "{key} left the archive, but is not listed as deleted");
     }

@@ -98,6 +98,12 @@ pub enum Op {
     Delete {
         name: usize,
     },
+    /// Changes the priority and pool of a workload, or with `pool` beyond the pools only its labels.
+    Edit {
+        name: usize,
+        priority: i32,
+        pool: usize,
+    },
     Expire {
         name: usize,
     },
@@ -126,6 +132,10 @@ pub enum Op {
         cluster: usize,
         lost_for_good: bool,
     },
+}
+
+fn edit(name: impl Strategy<Value = usize>) -> impl Strategy<Value = Op> {
+    (name, -1..2i32, 0..POOLS.len() + 2).prop_map(|(name, priority, pool)| Op::Edit { name, priority, pool })
 }
 
 pub fn op() -> impl Strategy<Value = Op> {
@@ -164,6 +174,7 @@ pub fn op() -> impl Strategy<Value = Op> {
         2 => cluster().prop_map(|cluster| Op::Lose { cluster }),
         2 => name().prop_map(|name| Op::Cancel { name }),
         1 => name().prop_map(|name| Op::Delete { name }),
+        2 => edit(name()),
         1 => name().prop_map(|name| Op::Expire { name }),
         2 => (name(), 0..4u32)
             .prop_map(|(name, attempt)| Op::Forget { name, attempt_back: attempt / 3 }),
@@ -264,11 +275,20 @@ pub fn draining() -> impl Strategy<Value = Vec<Op>> {
         9 => (0..CLUSTERS.len(), 0..7u8).prop_map(|(cluster, how)| Op::Cordon { cluster, how }),
         1 => (0..CLUSTERS.len(), any::<bool>()).prop_map(|(cluster, lost_for_good)| Op::Remove { cluster, lost_for_good }),
     ];
-    let cordons = prop::collection::vec((any::<prop::sample::Index>(), cordon), 1..12);
-    (prop_oneof![lending(), stretching()], cordons).prop_map(|(mut ops, cordons)| {
-        for (at, cordon) in cordons {
+    interspersed(cordon, 12)
+}
+
+/// Adds changes of workloads to the same histories.
+pub fn editing() -> impl Strategy<Value = Vec<Op>> {
+    interspersed(edit(0..NAMES.len()), 30)
+}
+
+fn interspersed(extra: impl Strategy<Value = Op>, most: usize) -> impl Strategy<Value = Vec<Op>> {
+    let extras = prop::collection::vec((any::<prop::sample::Index>(), extra), 1..most);
+    (prop_oneof![lending(), stretching()], extras).prop_map(|(mut ops, extras)| {
+        for (at, extra) in extras {
             // After the first three operations, which begin a term and join the clusters.
-            ops.insert(3 + at.index(ops.len() - 2), cordon);
+            ops.insert(3 + at.index(ops.len() - 2), extra);
         }
         ops
     })

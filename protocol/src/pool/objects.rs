@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Lending, OwnershipSpec, PoolSpec, Resource};
@@ -32,7 +33,7 @@ pub struct PoolObject {
 }
 
 /// The current use of a pool. For a pool with children it is their sum.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PoolStatus {
     /// Its depth in the tree: 1 at the top.
@@ -48,7 +49,7 @@ pub struct PoolStatus {
 }
 
 /// A pool's quota and use of one resource. Amounts are written for people.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PoolPart {
     /// The amount that it gets before others get more than theirs.
@@ -77,7 +78,7 @@ pub struct PoolPart {
 }
 
 /// A temporary increase of an entitlement.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Raised {
     /// The increased amount.
@@ -105,7 +106,7 @@ pub struct OwnershipObject {
 }
 
 /// The result of an ownership rule.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct OwnershipStatus {
     /// The pool for workloads of this owner that don't name one.

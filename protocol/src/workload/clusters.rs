@@ -1,13 +1,14 @@
 //! The clusters that a workload requires, prefers or avoids.
 
 use record::Record;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::WorkloadSpec;
 use crate::ids::ClusterName;
 
 /// Clusters by name.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, Record)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, Record, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct ClusterSpec {
     /// The only clusters that are allowed. If empty, all are.

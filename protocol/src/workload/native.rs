@@ -223,14 +223,7 @@ pub fn workload_of(object: &Value) -> Result<WorkloadObject, Vec<SpecError>> {
         manifest,
         ..WorkloadSpec::default()
     };
-    let metadata = Metadata {
-        name,
-        namespace,
-        uid: None,
-        resource_version: None,
-        creation_timestamp: None,
-        deletion_timestamp: None,
-    };
+    let metadata = Metadata::named(name, namespace);
     Ok(WorkloadObject {
         api_version: API_VERSION.to_owned(),
         kind: "Workload".to_owned(),

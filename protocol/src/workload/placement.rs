@@ -1,6 +1,7 @@
 //! Where a workload may run, and where it prefers to.
 
 use record::Record;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{ClusterSpec, is_default};
@@ -8,7 +9,7 @@ use crate::ids::{Region, WorkloadName, Zone};
 use crate::resources::Money;
 
 /// The constraints and preferences for a workload's placement.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, Record)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, Record, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct PlacementSpec {
     /// Regions that are required or preferred.
@@ -39,7 +40,9 @@ pub struct PlacementSpec {
 
 /// Whether the members of a group run on separate nodes. Different groups of a workload may still
 /// share nodes.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Record)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Record, JsonSchema,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum Spread {
     /// Members are packed onto few nodes, so as to leave the most useful free capacity to others.
@@ -67,14 +70,14 @@ pub type RegionSpec = Wanted<Region>;
 pub type ZoneSpec = Wanted<Zone>;
 
 /// Preferred and required locations of one kind.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Record)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Record, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Wanted<T> {
     /// Locations that are preferred if they have enough free capacity, the best first.
-    #[serde(default = "Vec::new")]
+    #[serde(default = "Vec::<T>::new")]
     pub prefer: Vec<T>,
     /// The only locations that are allowed. If empty, all are.
-    #[serde(default = "Vec::new")]
+    #[serde(default = "Vec::<T>::new")]
     pub require: Vec<T>,
 }
 

@@ -2,6 +2,7 @@
 //! never reads, sends or stores a value.
 
 use record::Record;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::WorkloadSpec;
@@ -13,7 +14,7 @@ const MAX_NAME: usize = 253;
 
 /// A use of a Secret in the workload's namespace of its cluster. All members get it as files or as
 /// an environment variable.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SecretUse {
     /// The Secret's name.

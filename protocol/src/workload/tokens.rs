@@ -4,6 +4,7 @@
 //! record.
 
 use record::Record;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::WorkloadSpec;
@@ -25,7 +26,7 @@ const MAX_AUDIENCE: usize = 256;
 pub const TOKEN_FILE: &str = "token";
 
 /// A token that all members of a workload get as a file. It is refreshed before it expires.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct TokenUse {
     /// The audience, as the service expects it in the claim `aud`.

@@ -1,0 +1,139 @@
+//! Deletes objects, one by one or by selectors.
+
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use engine::commands::{Command, DeletionTarget};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use prost::Message;
+use protocol::api::ListMetadata;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::call::Call;
+use super::document::parse_json;
+use super::format::json_response;
+use super::kinds::Store;
+use super::object::{metadata_text, name_of, version_of};
+use super::reviews::from_protobuf;
+use super::{read, workloads};
+use crate::body::RequestBody;
+use crate::dry_run::DryRun;
+use crate::errors::ApiError;
+use crate::workloads::{ignore_state, submit, warning_headers};
+
+/// The number of deletions of one request that wait for their commit at the same time.
+const CONCURRENCY: usize = 256;
+
+/// Kubernetes' `DeleteOptions`. Typed clients send them as protobuf.
+#[derive(Message, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Options {
+    #[prost(int64, optional, tag = 1)]
+    grace_period_seconds: Option<i64>,
+    #[prost(message, optional, tag = 2)]
+    preconditions: Option<Preconditions>,
+    #[prost(bool, optional, tag = 3)]
+    orphan_dependents: Option<bool>,
+    #[prost(string, optional, tag = 4)]
+    propagation_policy: Option<String>,
+    #[prost(string, repeated, tag = 5)]
+    dry_run: Vec<String>,
+}
+
+#[derive(Message, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Preconditions {
+    #[prost(string, optional, tag = 1)]
+    uid: Option<String>,
+    #[prost(string, optional, tag = 2)]
+    resource_version: Option<String>,
+}
+
+impl Options {
+    /// Reads the options of the body and the query. A dry run is noted in the call.
+    fn of(call: &mut Call, body: &RequestBody) -> Result<Self, ApiError> {
+        let mut options: Self = match body.bytes()?.trim_ascii() {
+            [] => Self::default(),
+            _ => from_protobuf(body.bytes()?).unwrap_or_else(|| parse_json(body.bytes()?))?,
+        };
+        options.grace_period_seconds = options.grace_period_seconds.or(call.params.parsed("gracePeriodSeconds")?);
+        call.dry_run = DryRun::read(options.dry_run.iter().map(String::as_str).chain(call.params.given("dryRun")))?;
+        let orphans = options.orphan_dependents == Some(true) || call.params.switch("orphanDependents")?;
+        match options.propagation_policy.as_deref().or(call.params.text("propagationPolicy")) {
+            policy if (orphans || policy == Some("Orphan")) && call.kind.is_namespaced() => Err(ApiError::Malformed(
+                "propagationPolicy: a workload's members always end with it: write Background or Foreground".into(),
+            )),
+            None | Some("Background" | "Foreground" | "Orphan") => Ok(options),
+            Some(_) => {
+                Err(call.kind.invalid_field(&call.name, "propagationPolicy", "write Background, Foreground or Orphan"))
+            }
+        }
+    }
+
+    fn warnings(&self, call: &Call) -> Vec<String> {
+        let warning = "gracePeriodSeconds is ignored: shorten spec.gracePeriod first, or use `tidewater cancel --now`";
+        Vec::from_iter((self.grace_period_seconds.is_some() && call.kind.is_namespaced()).then(|| warning.to_owned()))
+    }
+}
+
+/// Deletes an object. A workload stays until its attempt has ended.
+pub async fn one(mut call: Call, body: &RequestBody) -> Result<Response, ApiError> {
+    let options = Options::of(&mut call, body)?;
+    let (object, _) = read::existing(&call).await?;
+    delete(&call, &object, options.preconditions.as_ref()).await?;
+    let (kind, uid) = (call.kind, metadata_text(&object, "uid"));
+    let ending = if call.dry_run.is_on() { None } else { read::find(&call, &call.name).await? };
+    let text = match ending.filter(|(ending, _)| metadata_text(ending, "uid") == uid) {
+        Some((ending, _)) => ending.to_string(),
+        None => {
+            let details = json!({"name": call.name, "group": kind.group(), "kind": kind.plural, "uid": uid});
+            json!({"apiVersion": "v1", "kind": "Status", "metadata": {}, "status": "Success", "details": details})
+                .to_string()
+        }
+    };
+    Ok((warning_headers(&options.warnings(&call)), json_response(StatusCode::OK, text)).into_response())
+}
+
+/// Deletes the selected objects, and returns them.
+pub async fn collection(mut call: Call, body: &RequestBody) -> Result<Response, ApiError> {
+    let options = Options::of(&mut call, body)?;
+    let (call, preconditions) = (&call, options.preconditions.as_ref());
+    let (mut objects, version) = read::all(call).await?;
+    // The pool `default` is shown, but not stored.
+    objects.retain(|object| version_of(object).0 > 0);
+    let scope = call.namespace.as_ref().map(|namespace| format!("{namespace}/")).unwrap_or_default();
+    call.api.note_objects(objects.iter().map(|object| (format!("{scope}{}", name_of(object)), None)));
+    let deletions = stream::iter(objects).map(|object| async move {
+        match delete(call, &object, preconditions).await {
+            Ok(()) | Err(ApiError::NotFound(_)) => Ok(call.format.item(&object)),
+            Err(error) => Err(error),
+        }
+    });
+    let items: Vec<String> = deletions.buffered(CONCURRENCY).try_collect().await?;
+    let list =
+        call.format.list(&ListMetadata { resource_version: version.to_string(), ..ListMetadata::default() }, &items);
+    Ok((warning_headers(&options.warnings(call)), list).into_response())
+}
+
+async fn delete(call: &Call, object: &Value, preconditions: Option<&Preconditions>) -> Result<(), ApiError> {
+    let (kind, name) = (call.kind, name_of(object));
+    let (uid, version) =
+        preconditions.map_or((None, None), |given| (given.uid.as_deref(), given.resource_version.as_deref()));
+    for (field, expected) in [("uid", uid), ("resourceVersion", version)] {
+        let actual = metadata_text(object, field);
+        if let Some(expected) = expected.filter(|expected| *expected != actual) {
+            return Err(kind.conflict(name, &format!("Precondition failed: its {field} is {actual}, not {expected}")));
+        }
+    }
+    let (what, is_exact) = match kind.store {
+        Store::Workloads(_) => {
+            let uid = Deserialize::deserialize(&object["metadata"]["uid"]).ok();
+            (workloads::key(call, name).map(|key| DeletionTarget::Workload { key, uid }), version.is_some())
+        }
+        // The engine knows no UIDs of these, but another object would have another version.
+        Store::Configuration(store) => ((store.target)(name), version.or(uid).is_some()),
+    };
+    let what = what.ok_or_else(|| kind.not_found(name))?;
+    let command = Command::DeleteExactly { what, version: is_exact.then(|| version_of(object)) };
+    submit(&call.api, call.dry_run, &command, ignore_state).await
+}

@@ -1,0 +1,89 @@
+//! The API as the clients of Kubernetes expect it.
+//!
+//! `kinds` lists what is served. All kinds share the handlers of their verbs, which work on JSON objects:
+//! `read`, `watch`, `write` and `delete`. Below them, `workloads` and `configuration` store the objects. Native
+//! jobs, pods and events are `views` of workloads.
+
+mod call;
+mod configuration;
+mod delete;
+mod discovery;
+mod document;
+mod fields;
+mod format;
+mod kinds;
+mod logs;
+mod object;
+mod openapi;
+mod patch;
+mod read;
+mod reviews;
+mod selector;
+mod views;
+mod watch;
+mod workloads;
+mod write;
+
+use axum::extract::Request;
+use axum::http::Method;
+use axum::response::{IntoResponse, Response};
+use futures_util::future::BoxFuture;
+
+use self::call::Call;
+use self::kinds::{KINDS, Kind, Verb};
+use crate::Api;
+use crate::errors::ApiError;
+use crate::routes::Routes;
+pub(crate) use format::Format;
+pub(crate) use object::{name_of, to_json, version_of};
+pub(crate) use views::workload_object;
+
+/// A verb of a kind.
+#[derive(Clone, Copy)]
+pub(crate) struct KindRoute {
+    kind: &'static Kind,
+    verb: Verb,
+}
+
+impl KindRoute {
+    /// Answers a request. The future is boxed, because other clients' requests would be as large as it.
+    pub(crate) fn respond(self, api: Api, request: Request) -> BoxFuture<'static, Response> {
+        Box::pin(async move { self.handle(api, request).await.into_response() })
+    }
+
+    async fn handle(self, api: Api, request: Request) -> Result<Response, ApiError> {
+        let (call, body) = Call::new(self.kind, api, request).await?;
+        match self.verb {
+            Verb::Get | Verb::GetStatus => read::get(&call).await,
+            Verb::List | Verb::ListAll if call.params.switch("watch")? => watch::respond(call).await,
+            Verb::List | Verb::ListAll => read::list(&call).await,
+            Verb::Create => write::create(&call, &body).await,
+            Verb::Update => write::update(&call, &body).await,
+            Verb::Patch => write::patch(&call, &body).await,
+            Verb::Delete => delete::one(call, &body).await,
+            Verb::DeleteCollection => delete::collection(call, &body).await,
+            Verb::GetLog => logs::get(&call).await,
+        }
+    }
+}
+
+fn all() -> impl Iterator<Item = KindRoute> {
+    KINDS.iter().flat_map(|kind| kind.verbs.iter().map(move |verb| KindRoute { kind, verb: *verb }))
+}
+
+/// Returns the route of Kubernetes clients with this method and path.
+pub(crate) fn shared_route(method: &Method, path: &str) -> Option<KindRoute> {
+    all().find(|route| route.verb.method() == method && route.kind.path(route.verb) == path)
+}
+
+/// Adds the routes that other programs don't have.
+pub(crate) fn routes(mut routes: Routes) -> Routes {
+    for route @ KindRoute { kind, verb } in all() {
+        let (method, path) = (verb.method(), kind.path(verb));
+        if routes.table.find(&method, &path).is_none() {
+            let handler = move |api: Api, request: Request| route.respond(api, request);
+            routes = routes.on(&format!("{method} {path}"), (verb.name(), kind.plural), kind.needs(verb), handler);
+        }
+    }
+    reviews::routes(openapi::routes(discovery::routes(routes)))
+}

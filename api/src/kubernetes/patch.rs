@@ -1,0 +1,153 @@
+//! JSON patches, merge patches and strategic merge patches.
+
+use json_patch::PatchOperation;
+use serde_json::{Map, Value};
+
+use super::document::{parse_json, parse_yaml};
+use crate::body::MAX_BODY;
+use crate::errors::ApiError;
+
+/// The most operations of a JSON patch. Each may move all items of a list.
+const MAX_OPERATIONS: usize = 1_000;
+/// The deepest field that a JSON patch may write. Deeper objects could not be read again.
+const MAX_DEPTH: usize = 64;
+
+/// A change of an object.
+pub enum Patch {
+    Json(json_patch::Patch),
+    Merge(Value),
+    /// A merge patch that merges some lists by a key. kubectl sends it for Jobs.
+    Strategic(Value),
+    /// The fields that a manager wants the object to have.
+    Apply(Value),
+}
+
+impl Patch {
+    pub fn parse(content_type: &str, body: &[u8], allows_strategic: bool) -> Result<Self, ApiError> {
+        match content_type {
+            "application/json-patch+json" => parse_json(body).map(Self::Json),
+            "application/merge-patch+json" => parse_json(body).map(Self::Merge),
+            "application/strategic-merge-patch+json" if allows_strategic => parse_json(body).map(Self::Strategic),
+            "application/apply-patch+yaml" => parse_yaml(body).map(Self::Apply),
+            _ => Err(ApiError::UnsupportedMediaType(
+                "the body of the request was in an unknown format - accepted media types include: application/json-patch+json, \
+                 application/merge-patch+json, application/apply-patch+yaml"
+                    .into(),
+            )),
+        }
+    }
+
+    /// Changes an object. Fields that a manager has stopped applying are not removed here.
+    pub fn apply(&self, object: &mut Value) -> Result<(), String> {
+        match self {
+            Self::Json(operations) => return apply_operations(object, operations),
+            Self::Merge(patch) | Self::Apply(patch) => json_patch::merge(object, patch),
+            Self::Strategic(patch) => merge_strategically(object, patch),
+        }
+        Ok(())
+    }
+}
+
+fn apply_operations(object: &mut Value, operations: &[PatchOperation]) -> Result<(), String> {
+    if operations.len() > MAX_OPERATIONS {
+        return Err(format!("a patch may have {MAX_OPERATIONS} operations: send several"));
+    }
+    let mut copied = 0;
+    for (index, operation) in operations.iter().enumerate() {
+        let value = match operation {
+            PatchOperation::Add(add) => Some(&add.value),
+            PatchOperation::Replace(replace) => Some(&replace.value),
+            PatchOperation::Copy(copy) => object.pointer(copy.from.as_str()),
+            PatchOperation::Move(moved) => object.pointer(moved.from.as_str()),
+            PatchOperation::Remove(_) | PatchOperation::Test(_) => None,
+        };
+        // Each copy could double the object.
+        copied += value.map_or(0, |value| value.to_string().len());
+        if copied > MAX_BODY || operation.path().count() + value.map_or(0, depth) > MAX_DEPTH {
+            return Err(format!("operation {index}: the object would become too large or too deep"));
+        }
+        json_patch::patch_unsafe(object, std::slice::from_ref(operation))
+            .map_err(|error| format!("operation {index} at {}: {}", error.path, error.kind))?;
+    }
+    Ok(())
+}
+
+fn depth(value: &Value) -> usize {
+    match value {
+        Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
+        Value::Object(fields) => 1 + fields.values().map(depth).max().unwrap_or(0),
+        _ => 0,
+    }
+}
+
+/// Returns the field that identifies the items of a Job's list, if they are merged.
+fn merge_key(list: &str) -> Option<&'static str> {
+    match list {
+        "containers" | "initContainers" | "env" | "volumes" | "imagePullSecrets" | "resourceClaims" => Some("name"),
+        "volumeMounts" => Some("mountPath"),
+        "ports" => Some("containerPort"),
+        "ownerReferences" => Some("uid"),
+        _ => None,
+    }
+}
+
+fn merge_strategically(value: &mut Value, patch: &Value) {
+    let Value::Object(changes) = patch else { return value.clone_from(patch) };
+    if !value.is_object() || patch["$patch"] == "replace" {
+        *value = Map::new().into();
+    }
+    // Other directives order lists, or clear alternatives. A Job's specification can't be changed anyway.
+    for (name, change) in changes.iter().filter(|(name, _)| !name.starts_with('$')) {
+        let (Some(key), Value::Array(items), Value::Array(changes)) = (merge_key(name), &mut value[name], change)
+        else {
+            merge_strategically(&mut value[name], change);
+            continue;
+        };
+        for change in changes {
+            match items.iter().position(|item| item[key] == change[key]) {
+                Some(index) if change["$patch"] == "delete" => drop(items.remove(index)),
+                Some(index) => merge_strategically(&mut items[index], change),
+                None => items.extend((change["$patch"] != "delete").then(|| change.clone())),
+            }
+        }
+    }
+}
+
+/// Removes all fields that are `null`, which Kubernetes treats as missing.
+pub fn remove_nulls(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(remove_nulls),
+        Value::Object(fields) => fields.retain(|_, field| {
+            remove_nulls(field);
+            !field.is_null()
+        }),
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_strategic_patch_merges_containers_by_name() {
+        let mut object =
+            json!({"containers": [{"name": "a", "image": "1"}, {"name": "b"}, {"name": "c"}], "args": [1, 2]});
+        let containers = json!([{"name": "a", "args": []}, {"name": "b", "$patch": "delete"}]);
+        let patch = json!({"$setElementOrder/containers": [], "containers": containers, "args": [3]});
+        Patch::Strategic(patch).apply(&mut object).unwrap();
+        assert_eq!(
+            object,
+            json!({"containers": [{"name": "a", "image": "1", "args": []}, {"name": "c"}], "args": [3]})
+        );
+    }
+
+    #[test]
+    fn a_json_patch_can_t_blow_up_an_object() {
+        let copies: Value = (0..60).map(|n| json!({"op": "copy", "from": "/a", "path": format!("/a/{n}")})).collect();
+        let patch = Patch::parse("application/json-patch+json", copies.to_string().as_bytes(), false).unwrap();
+        assert!(patch.apply(&mut json!({"a": {}})).unwrap_err().contains("too large"));
+    }
+}

@@ -1,0 +1,151 @@
+//! The requests behind `kubectl auth can-i` and `kubectl auth whoami`.
+
+use axum::http::StatusCode;
+use axum::response::Response;
+use coordinator::handle::Consistency;
+use prost::Message;
+use protocol::access::Permission;
+use protocol::ids::{Namespace, PoolName};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::document::parse_json;
+use super::format::json_response;
+use super::kinds::{KINDS, root};
+use crate::Api;
+use crate::body::RequestBody;
+use crate::errors::ApiError;
+use crate::routes::{Needs, Routes};
+use crate::sign_in::identity::{find, permission};
+
+const AUTHORIZATION: &str = "authorization.k8s.io/v1";
+const AUTHENTICATION: &str = "authentication.k8s.io/v1";
+
+/// The `apiVersion`, kind and plural of each review.
+pub const REVIEWS: [(&str, &str, &str); 3] = [
+    (AUTHORIZATION, "SelfSubjectAccessReview", "selfsubjectaccessreviews"),
+    (AUTHORIZATION, "SelfSubjectRulesReview", "selfsubjectrulesreviews"),
+    (AUTHENTICATION, "SelfSubjectReview", "selfsubjectreviews"),
+];
+
+pub fn routes(routes: Routes) -> Routes {
+    let [access, rules, user] = REVIEWS.map(|(api_version, _, plural)| format!("POST {}/{plural}", root(api_version)));
+    routes
+        .on(&access, ("review", "permissions"), Needs::SignIn, review_access)
+        .on(&rules, ("review", "permissions"), Needs::SignIn, review_rules)
+        .on(&user, ("review", "sessions"), Needs::SignIn, review_user)
+}
+
+/// Decodes a body in Kubernetes' protobuf envelope. Returns `None` for other bodies.
+pub fn from_protobuf<T: Message + Default>(body: &[u8]) -> Option<Result<T, ApiError>> {
+    #[derive(Message)]
+    struct Envelope {
+        #[prost(bytes, tag = 2)]
+        raw: Vec<u8>,
+    }
+    let decoded = Envelope::decode(body.strip_prefix(b"k8s\0")?).and_then(|envelope| T::decode(&*envelope.raw));
+    Some(decoded.map_err(|error| ApiError::Malformed(format!("protobuf: {error}"))))
+}
+
+#[derive(Message, Deserialize)]
+#[serde(default)]
+struct AccessReview {
+    #[prost(message, optional, tag = 2)]
+    spec: Option<AccessSpec>,
+}
+
+#[derive(Message, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct AccessSpec {
+    #[prost(message, optional, tag = 1)]
+    resource_attributes: Option<Attributes>,
+}
+
+#[derive(Message, Serialize, Deserialize)]
+#[serde(default)]
+struct Attributes {
+    #[prost(string, tag = 1)]
+    namespace: String,
+    #[prost(string, tag = 2)]
+    verb: String,
+    #[prost(string, tag = 5)]
+    resource: String,
+    #[prost(string, tag = 6)]
+    subresource: String,
+    #[prost(string, tag = 7)]
+    name: String,
+}
+
+#[derive(Message, Deserialize)]
+#[serde(default)]
+struct RulesReview {
+    #[prost(message, optional, tag = 2)]
+    spec: Option<RulesSpec>,
+}
+
+#[derive(Message, Serialize, Deserialize)]
+#[serde(default)]
+struct RulesSpec {
+    #[prost(string, tag = 1)]
+    namespace: String,
+}
+
+fn parse<T: Message + Default + serde::de::DeserializeOwned>(body: &RequestBody) -> Result<T, ApiError> {
+    from_protobuf(body.bytes()?).unwrap_or_else(|| parse_json(body.bytes()?))
+}
+
+fn answer(review: usize, spec: impl Serialize, status: Value) -> Response {
+    let (api_version, kind, _) = REVIEWS[review];
+    let mut object = json!({"apiVersion": api_version, "kind": kind, "metadata": {}, "spec": spec, "status": status});
+    super::patch::remove_nulls(&mut object);
+    json_response(StatusCode::CREATED, object.to_string())
+}
+
+async fn review_access(api: Api, body: RequestBody) -> Result<Response, ApiError> {
+    let spec = parse::<AccessReview>(&body)?.spec.unwrap_or_default();
+    let none = Attributes::default();
+    let Attributes { namespace, verb, resource, subresource, name } =
+        spec.resource_attributes.as_ref().unwrap_or(&none);
+    let route = match (verb.as_str(), resource.as_str(), subresource.as_str()) {
+        // Only an admin of everything may do this.
+        ("*", ..) | (_, "*", _) => find(&api, "get", "backups"),
+        ("create", _, action @ ("cancel" | "forget" | "resume" | "cordon" | "uncordon" | "drain")) => {
+            find(&api, action, resource)
+        }
+        _ => find(&api, verb, resource),
+    };
+    let state = api.read(Consistency::Linearizable, |view| view.state.clone()).await?;
+    let pool = PoolName::new(name).ok().filter(|_| resource == "resourcepools");
+    let Permission { allowed, reason } = match route {
+        Ok(route) => permission(&api, &state, route, Namespace::new(namespace).ok().as_ref(), pool.as_ref()),
+        Err(unknown) => Permission { allowed: false, reason: Some(unknown.to_string()) },
+    };
+    Ok(answer(0, &spec, json!({"allowed": allowed, "reason": reason})))
+}
+
+async fn review_rules(api: Api, body: RequestBody) -> Result<Response, ApiError> {
+    let spec = parse::<RulesReview>(&body)?.spec.unwrap_or_default();
+    let (state, namespace) =
+        (api.read(Consistency::Linearizable, |view| view.state.clone()).await?, Namespace::new(&spec.namespace)?);
+    let rules = KINDS.iter().filter_map(|kind| {
+        let is_allowed = |verb: &&str| {
+            find(&api, verb, kind.plural)
+                .is_ok_and(|route| permission(&api, &state, route, Some(&namespace), None).allowed)
+        };
+        let verbs: Vec<&str> = super::discovery::verbs(kind).into_iter().filter(is_allowed).collect();
+        (!verbs.is_empty()).then(|| json!({"apiGroups": [kind.group()], "resources": [kind.plural], "verbs": verbs}))
+    });
+    Ok(answer(
+        1,
+        &spec,
+        json!({"resourceRules": rules.collect::<Value>(), "nonResourceRules": [], "incomplete": false}),
+    ))
+}
+
+async fn review_user(api: Api) -> Response {
+    let user = match api.session().map(|session| &session.caller.user) {
+        Some(user) => json!({"username": user.name, "groups": user.groups}),
+        None => json!({"username": "system:anonymous", "groups": ["system:unauthenticated"]}),
+    };
+    answer(2, (), json!({"userInfo": user}))
+}

@@ -1,0 +1,154 @@
+//! The objects that a workload appears as.
+
+mod events;
+mod native;
+mod pods;
+
+use engine::lifecycle::Phase;
+use protocol::api::{API_VERSION, Metadata, WorkloadStatus};
+use protocol::ids::{LogIndex, UnixMs};
+use protocol::workload::Framework;
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::Value;
+
+use super::kinds::Kind;
+use super::object::{Object, in_seconds, to_json};
+use super::selector::Selector;
+use crate::objects::WorkloadCopy;
+use crate::words;
+pub use native::{job_phase, job_selector};
+pub use pods::{WORKLOAD_LABEL, member_of};
+
+/// The way in which objects are made from a workload.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Projection {
+    Workload,
+    /// The manifest that it was submitted as, if that is of this framework.
+    Native(Framework),
+    Pods,
+    Events,
+}
+
+impl Projection {
+    /// Returns a workload's objects of a kind, whether or not the selector matches them.
+    pub(super) fn objects(self, kind: &Kind, copy: &WorkloadCopy, selector: &Selector) -> Vec<Value> {
+        match self {
+            Self::Workload => vec![to_json(&workload_object(copy, None))],
+            Self::Native(framework) => native::object(kind, framework, copy).into_iter().collect(),
+            Self::Pods => pods::objects(copy),
+            Self::Events => events::objects(copy, selector.required(false, "involvedObject.kind")),
+        }
+    }
+
+    /// Returns the name of the workload that an object of this name would belong to.
+    pub(super) fn workload_name(self, name: &str) -> &str {
+        match self {
+            Self::Workload | Self::Native(_) => name,
+            Self::Pods => member_of(name).map_or("", |(workload, _)| workload),
+            Self::Events => name.rsplit_once('.').map_or("", |(workload, _)| workload),
+        }
+    }
+
+    /// Returns the name of the only workload whose objects a selector can match.
+    pub(super) fn selected_workload(self, selector: &Selector) -> Option<&str> {
+        let by_name = selector.required(false, "metadata.name").map(|name| self.workload_name(name));
+        by_name.or(match self {
+            Self::Pods => selector.required(true, WORKLOAD_LABEL),
+            Self::Events => selector.required(false, "involvedObject.name"),
+            Self::Workload | Self::Native(_) => None,
+        })
+    }
+}
+
+/// An aspect of a workload's state, for `kubectl wait` and health checks.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Condition {
+    /// `Scheduled`, `Finished`, `Succeeded`, or `Stalled` for a workload that has failed.
+    #[serde(rename = "type")]
+    name: &'static str,
+    /// `True`, `False` or `Unknown`.
+    status: &'static str,
+    /// The workload's phase, or `Bound`.
+    reason: String,
+    /// The reason in one sentence.
+    message: String,
+    /// The time since which it has had this status.
+    last_transition_time: String,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct StatusWithConditions {
+    #[serde(flatten)]
+    status: WorkloadStatus,
+    observed_generation: u64,
+    conditions: Vec<Condition>,
+}
+
+/// Returns a workload for Kubernetes clients. One that was deleted gets the version of its deletion.
+pub fn workload_object(copy: &WorkloadCopy, deleted_at: Option<LogIndex>) -> impl Serialize {
+    let (workload, status, mut metadata) = (&copy.workload, copy.status(), metadata(copy));
+    if let Some(version) = deleted_at {
+        (metadata.resource_version, metadata.deletion_timestamp) = (Some(version.to_string()), None);
+    }
+    let conditions = conditions(copy, &status.message);
+    let status = StatusWithConditions { status, observed_generation: generation(copy), conditions };
+    Object::new(
+        (API_VERSION, "Workload"),
+        metadata,
+        workload.metadata.as_deref(),
+        || Some(&workload.spec),
+        Some(status),
+    )
+}
+
+fn generation(copy: &WorkloadCopy) -> u64 {
+    1 + u64::from(copy.workload.edits)
+}
+
+fn metadata(copy: &WorkloadCopy) -> Metadata {
+    Metadata { generation: Some(generation(copy)), ..copy.metadata() }
+}
+
+fn timestamp(at: UnixMs) -> String {
+    in_seconds(&words::timestamp(at))
+}
+
+fn conditions(copy: &WorkloadCopy, message: &str) -> Vec<Condition> {
+    let (workload, phase) = (&copy.workload, copy.workload.phase);
+    let condition = |name, status, message: &str, since| Condition {
+        name,
+        status,
+        reason: phase.to_string(),
+        message: message.to_owned(),
+        last_transition_time: timestamp(since),
+    };
+    let scheduled = match workload.attempts.last() {
+        Some(attempt) if phase != Phase::Queued => {
+            let bound = format!("attempt {} was bound to cluster {}", attempt.number, attempt.cluster);
+            Condition { reason: "Bound".into(), ..condition("Scheduled", "True", &bound, attempt.bound_at) }
+        }
+        last => condition(
+            "Scheduled",
+            "False",
+            message,
+            last.and_then(|last| last.ended_at).unwrap_or(workload.submitted_at),
+        ),
+    };
+    let (since, message) = workload.ended_at.map_or((workload.submitted_at, ""), |at| (at, message));
+    let (finished, succeeded) = match phase {
+        Phase::Succeeded => ("True", "True"),
+        _ if phase.is_terminal() => ("True", "False"),
+        _ => ("False", "Unknown"),
+    };
+    let mut all = vec![
+        scheduled,
+        condition("Finished", finished, message, since),
+        condition("Succeeded", succeeded, message, since),
+    ];
+    // GitOps tools take an object without this condition for healthy.
+    all.extend((phase == Phase::Failed).then(|| condition("Stalled", "True", message, since)));
+    all
+}

@@ -1,0 +1,203 @@
+//! Reads and changes the objects that are made from workloads.
+
+use std::sync::Arc;
+
+use engine::commands::{Command, Edit, EditableFields, Outcome};
+use protocol::api::{API_VERSION, ClientMetadata, Metadata, WorkloadObject};
+use protocol::ids::{LogIndex, WorkloadKey, WorkloadName};
+use protocol::workload::{SpecError, without_server, workload_of};
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use super::call::Call;
+use super::object::{name_of, to_json, version_of};
+use super::selector::Selector;
+use super::views::{Projection, job_selector};
+use crate::archive::FoundWorkload;
+use crate::errors::ApiError;
+use crate::objects::WorkloadCopy;
+use crate::watch::WorkloadFilter;
+use crate::workloads::{Created, create_one, look_up, submit};
+use coordinator::handle::{Consistency, View};
+
+/// Returns the key of a workload in the request's namespace, or `None` if none can have this name.
+pub fn key(call: &Call, name: &str) -> Option<WorkloadKey> {
+    Some(WorkloadKey { namespace: call.namespace.clone()?, name: WorkloadName::new(name).ok()? })
+}
+
+/// Returns the workloads whose objects a request may select.
+pub fn filter(call: &Call, projection: Projection, selector: &Selector) -> WorkloadFilter {
+    let name = projection.selected_workload(selector).map(str::to_owned);
+    WorkloadFilter { namespace: call.namespace.clone(), name, tenant: call.api.tenant() }
+}
+
+/// Finds an object, and the workload that it is made from.
+pub async fn get(call: &Call, projection: Projection, name: &str) -> Result<Option<(Value, WorkloadCopy)>, ApiError> {
+    let Some(key) = key(call, projection.workload_name(name)) else { return Ok(None) };
+    let consistency = if call.dry_run.is_on() { Consistency::Linearizable } else { call.params.consistency()? };
+    let Some(copy) = look_up(&call.api, key, consistency).await? else { return Ok(None) };
+    Ok(object(call, projection, &copy, name).map(|object| (object, copy)))
+}
+
+fn object(call: &Call, projection: Projection, copy: &WorkloadCopy, name: &str) -> Option<Value> {
+    projection.objects(call.kind, copy, &Selector::default()).into_iter().find(|object| name_of(object) == name)
+}
+
+/// Submits an object. Returns it with warnings.
+pub async fn create(
+    call: &Call,
+    projection: Projection,
+    new: &Value,
+    client: ClientMetadata,
+) -> Result<(Value, Vec<String>), ApiError> {
+    let (name, workload) = (name_of(new), workload(call, projection, new)?);
+    let key = key(call, name).ok_or_else(|| call.kind.not_found(name))?;
+    let created = create_one(&call.api, workload.into(), key.namespace, Some(client), call.dry_run).await;
+    let Created { shown, warnings, .. } = created.map_err(|error| match error {
+        ApiError::AlreadyExists(_) => call.kind.exists(name),
+        other => in_own_fields(call, projection, name, other),
+    })?;
+    Ok((stored(call, projection, name, shown.ok()).await?, warnings))
+}
+
+/// Returns an object after a change. Without a copy, this replica had not applied the change yet.
+async fn stored(
+    call: &Call,
+    projection: Projection,
+    name: &str,
+    copy: Option<WorkloadCopy>,
+) -> Result<Value, ApiError> {
+    let found = match copy {
+        Some(copy) => object(call, projection, &copy, name),
+        None => get(call, projection, name).await?.map(|(object, _)| object),
+    };
+    found.ok_or_else(|| call.kind.not_found(name))
+}
+
+/// Changes a workload whose object is `current`.
+pub async fn update(
+    call: &Call,
+    projection: Projection,
+    (current, copy): (&Value, &WorkloadCopy),
+    new: &Value,
+    mut client: ClientMetadata,
+) -> Result<Value, ApiError> {
+    let (name, workload) = (name_of(current), &copy.workload);
+    let fields = changed_fields(call, projection, current, new, EditableFields::of(&workload.spec))?;
+    // The object of the other kind keeps its text, unless that has these fields.
+    if let Some(before) = workload.metadata.as_ref().filter(|before| before.written_kind != client.written_kind)
+        && !before.written_spec.is_empty()
+        && (fields.is_none() || projection == Projection::Workload)
+    {
+        (client.written_kind, client.written_spec) = (before.written_kind.clone(), before.written_spec.clone());
+    }
+    if fields.is_none() && workload.metadata.as_deref() == Some(&client) {
+        return Ok(current.clone());
+    }
+    let (key, reasons) = (workload.key.clone(), call.dry_run.cache(call.api.reasons()));
+    let edit =
+        Edit { key: key.clone(), uid: workload.uid, version: version_of(current), fields, metadata: Arc::new(client) };
+    let look = move |outcome: &Outcome, view: &View<'_>| {
+        let version = if let Outcome::Set { version } = outcome { *version } else { LogIndex(u64::MAX) };
+        let record = view.state.find(&key).filter(|record| record.version() >= version)?;
+        Some(reasons.with(view, |waiting| FoundWorkload::of(view, record, waiting)))
+    };
+    let found = submit(&call.api, call.dry_run, &Command::Edit(Box::new(edit)), look).await;
+    let found = found.map_err(|error| in_own_fields(call, projection, name, error))?;
+    stored(call, projection, name, call.api.load_workloads(found.into_iter().collect()).await?.pop()).await
+}
+
+/// Returns the stored fields with the changes from one object to the next, or `None` if there are none. The
+/// objects are compared with each other, because the admission has completed what is stored.
+fn changed_fields(
+    call: &Call,
+    projection: Projection,
+    current: &Value,
+    new: &Value,
+    stored: EditableFields,
+) -> Result<Option<EditableFields>, ApiError> {
+    let (before, after) = (workload(call, projection, current)?.spec, workload(call, projection, new)?.spec);
+    let (texts, remedy) = match projection {
+        Projection::Workload => {
+            ([to_json(&before), to_json(&after)], format!("only {} can", EditableFields::NAMES.join(", ")))
+        }
+        _ => (
+            [comparable(current), comparable(new)],
+            "edit the workload of this name for its priority, pool or placement".into(),
+        ),
+    };
+    let names: std::collections::BTreeSet<&String> =
+        texts.iter().filter_map(Value::as_object).flat_map(Map::keys).collect();
+    let is_editable = |name: &str| projection == Projection::Workload && EditableFields::NAMES.contains(&name);
+    let fixed = names.into_iter().filter(|name| !is_editable(name) && texts[0][name] != texts[1][name]);
+    let problem = format!("field is immutable: it can't be changed after the submission; {remedy}");
+    let faults: Vec<_> =
+        fixed.map(|name| SpecError { field: format!("spec.{name}"), problem: problem.clone() }).collect();
+    if !faults.is_empty() {
+        return Err(call.kind.invalid(name_of(current), faults));
+    }
+    fn pick<T: PartialEq>(before: T, after: T, stored: T) -> T {
+        if before == after { stored } else { after }
+    }
+    let fields = EditableFields {
+        pool: pick(before.pool, after.pool, stored.pool.clone()),
+        priority: pick(before.priority, after.priority, stored.priority),
+        placement: pick(before.placement, after.placement, stored.placement.clone()),
+        retries: pick(before.retries, after.retries, stored.retries.clone()),
+        grace_period: pick(before.grace_period, after.grace_period, stored.grace_period),
+    };
+    Ok((fields != stored).then_some(fields))
+}
+
+/// Returns a native object's specification without the empty values that typed clients add.
+fn comparable(object: &Value) -> Value {
+    fn prune(value: &mut Value) {
+        match value {
+            Value::Array(items) => items.iter_mut().for_each(prune),
+            Value::Object(fields) => fields.retain(|_, field| {
+                prune(field);
+                !field.as_object().is_some_and(Map::is_empty)
+            }),
+            _ => {}
+        }
+    }
+    let mut spec = own_spec(object);
+    prune(&mut spec);
+    spec
+}
+
+/// Returns an object's specification without the selector that Jobs are shown with.
+pub fn own_spec(object: &Value) -> Value {
+    let mut spec = object["spec"].clone();
+    if let Some(fields) = spec.as_object_mut().filter(|_| object["spec"]["selector"] == job_selector(name_of(object))) {
+        fields.remove("selector");
+    }
+    spec
+}
+
+/// Reads an object as a workload.
+fn workload(call: &Call, projection: Projection, object: &Value) -> Result<WorkloadObject, ApiError> {
+    let (kind, name) = (call.kind, name_of(object));
+    if projection != Projection::Workload {
+        let mut metadata = without_server(&object["metadata"]);
+        metadata.extend([("name".into(), json!(name)), ("namespace".into(), json!(call.namespace))]);
+        let manifest =
+            json!({"apiVersion": kind.api_version, "kind": kind.name, "metadata": metadata, "spec": own_spec(object)});
+        return workload_of(&manifest).map_err(|faults| kind.invalid(name, faults));
+    }
+    let spec = Deserialize::deserialize(&object["spec"]).map_err(|error| kind.invalid_field(name, "spec", error))?;
+    let name = WorkloadName::new(name).map_err(|error| kind.invalid_field(name, "metadata.name", error))?;
+    let metadata = Metadata::named(name, call.namespace.clone());
+    Ok(WorkloadObject { api_version: API_VERSION.into(), kind: kind.name.into(), metadata, spec, status: None })
+}
+
+/// Makes the errors of a workload those of the object that the client has sent.
+fn in_own_fields(call: &Call, projection: Projection, name: &str, error: ApiError) -> ApiError {
+    let ApiError::Invalid { mut faults, .. } = error else { return error };
+    for fault in faults.iter_mut().filter(|_| projection != Projection::Workload) {
+        if let Some(own) = fault.field.strip_prefix("spec.manifest.") {
+            fault.field = own.to_owned();
+        }
+    }
+    call.kind.invalid(name, faults)
+}

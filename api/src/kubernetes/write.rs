@@ -1,0 +1,262 @@
+//! Creates, updates and patches objects. Each makes the whole new object, and stores it only if the old one is
+//! still the latest.
+
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use manifest::NamePrefix;
+use protocol::api::ClientMetadata;
+use protocol::ids::Uid;
+use protocol::workload::WorkloadSpec;
+use serde::de::IgnoredAny;
+use serde_json::{Value, json};
+
+use super::call::Call;
+use super::document::{self, SentMetadata, into_object, parse_object};
+use super::fields::{Manager, Managers};
+use super::format::json_response;
+use super::kinds::Store;
+use super::object::{metadata_text, name_of, to_text, version_of};
+use super::patch::{Patch, remove_nulls};
+use super::read::{Found, existing, find};
+use super::views::Projection;
+use super::workloads;
+use crate::body::{MAX_BODY, RequestBody};
+use crate::errors::ApiError;
+use crate::workloads::warning_headers;
+
+/// How often a patch is repeated for an object that changes meanwhile, or a name is generated.
+const ROUNDS: u32 = 8;
+const MODIFIED: &str = "the object has been modified; please apply your changes to the latest version and try again";
+
+/// An object that was written.
+struct Written {
+    code: StatusCode,
+    object: Value,
+    warnings: Vec<String>,
+}
+
+impl Written {
+    fn response(self, call: &Call) -> Response {
+        (warning_headers(&self.warnings), json_response(self.code, call.format.single(&self.object))).into_response()
+    }
+}
+
+pub async fn create(call: &Call, body: &RequestBody) -> Result<Response, ApiError> {
+    let mut object = Value::from(parse_object(call, body)?);
+    if !name_of(&object).is_empty() {
+        // The engine takes the repeated creation of an identical configuration object for a success.
+        if !call.kind.is_namespaced() && find(call, name_of(&object)).await?.is_some() {
+            return Err(call.kind.exists(name_of(&object)));
+        }
+        return Ok(write(call, None, object, None).await?.response(call));
+    }
+    let prefix = match metadata_text(&object, "generateName") {
+        "" => {
+            return Err(call.kind.invalid_field(
+                "",
+                "metadata.name",
+                "Required value: name or generateName is required",
+            ));
+        }
+        prefix => {
+            NamePrefix::new(prefix).map_err(|error| call.kind.invalid_field("", "metadata.generateName", error))?
+        }
+    };
+    let (seed, mut round) = (Uid(uuid::Uuid::new_v4().as_u128()), 0);
+    loop {
+        round += 1;
+        object["metadata"]["name"] = json!(prefix.name(seed, round));
+        match write(call, None, object.clone(), None).await {
+            Err(error) if error.code().1 == "AlreadyExists" && round < ROUNDS => {}
+            result => return Ok(result?.response(call)),
+        }
+    }
+}
+
+pub async fn update(call: &Call, body: &RequestBody) -> Result<Response, ApiError> {
+    let object = Value::from(parse_object(call, body)?);
+    check_name(call, name_of(&object))?;
+    let current = existing(call).await?;
+    if metadata_text(&object, "resourceVersion").is_empty() {
+        return Err(call.kind.invalid_field(&call.name, "metadata.resourceVersion", "must be specified for an update"));
+    }
+    match write(call, Some(&current), object, None).await {
+        Err(ApiError::Conflict(_)) if has_changed(call, Some(&current)).await? => {
+            Err(call.kind.conflict(&call.name, MODIFIED))
+        }
+        result => Ok(result?.response(call)),
+    }
+}
+
+pub async fn patch(call: &Call, body: &RequestBody) -> Result<Response, ApiError> {
+    let mut patch = Patch::parse(call.content_type(), body.bytes()?, call.kind.name == "Job")?;
+    if let Patch::Apply(applied) = &mut patch {
+        if call.params.text("fieldManager").is_none() {
+            return Err(call.kind.invalid_field(
+                &call.name,
+                "fieldManager",
+                "Required value: is required for apply patch",
+            ));
+        }
+        *applied = into_object(applied.take())?.into();
+        remove_nulls(applied);
+        check_type(call, applied)?;
+        if applied["metadata"].get("managedFields").is_some() {
+            return Err(ApiError::Malformed("metadata.managedFields must be nil".into()));
+        }
+    }
+    let applied = if let Patch::Apply(applied) = &patch { Some(applied) } else { None };
+    for _ in 0..ROUNDS {
+        let current = find(call, &call.name).await?;
+        let mut object = match &current {
+            Some((object, _)) => object.clone(),
+            None if applied.is_some() && call.kind.verbs.contains(&super::kinds::Verb::Create) => {
+                json!({"metadata": {"name": call.name}})
+            }
+            None => return Err(call.kind.not_found(&call.name)),
+        };
+        patch.apply(&mut object).map_err(|problem| call.kind.invalid_field(&call.name, "patch", problem))?;
+        match write(call, current.as_ref(), into_object(object)?.into(), applied).await {
+            Err(error) if error.code().0 == StatusCode::CONFLICT && has_changed(call, current.as_ref()).await? => {}
+            result => return Ok(result?.response(call)),
+        }
+    }
+    Err(call.kind.conflict(&call.name, MODIFIED))
+}
+
+async fn has_changed(call: &Call, before: Option<&Found>) -> Result<bool, ApiError> {
+    let version = |(object, _): &Found| version_of(object);
+    Ok(find(call, &call.name).await?.as_ref().map(version) != before.map(version))
+}
+
+/// Stores an object in place of `current`. `applied` has the fields of a server-side apply.
+async fn write(
+    call: &Call,
+    current: Option<&Found>,
+    mut new: Value,
+    applied: Option<&Value>,
+) -> Result<Written, ApiError> {
+    let before = current.map_or(&Value::Null, |(object, _)| object);
+    let (client, mut warnings) = prepare(call, before, &mut new, applied)?;
+    let mut object = match (call.kind.store, current) {
+        (Store::Configuration(store), _) => store.put(call, current.map(|(object, _)| object), &new, client).await?,
+        (Store::Workloads(projection), Some((_, Some(copy)))) => {
+            workloads::update(call, projection, (before, copy), &new, client).await?
+        }
+        (Store::Workloads(projection), _) => {
+            let (object, more) = workloads::create(call, projection, &new, client).await?;
+            warnings.extend(more);
+            object
+        }
+    };
+    // `kubectl diff` and Flux compare a dry run's result with the object, so only the change may differ.
+    if call.dry_run.is_on() {
+        object["metadata"]["resourceVersion"] = before["metadata"]["resourceVersion"].clone();
+        if current.is_some() {
+            object["status"] = before["status"].clone();
+        }
+        remove_nulls(&mut object);
+    }
+    Ok(Written { code: if current.is_some() { StatusCode::OK } else { StatusCode::CREATED }, object, warnings })
+}
+
+/// Checks and completes an object. Returns the metadata to store with it, and warnings.
+fn prepare(
+    call: &Call,
+    before: &Value,
+    new: &mut Value,
+    applied: Option<&Value>,
+) -> Result<(ClientMetadata, Vec<String>), ApiError> {
+    let (kind, name) = (call.kind, call.manager()?);
+    let (manager, mut managers) = (Manager { name: &name, api_version: kind.api_version }, Managers::of(before));
+    if let Some(applied) = applied {
+        managers.remove_dropped(&manager, applied, new);
+    }
+    remove_nulls(new);
+    check_type(call, new)?;
+    if new.get("spec").is_none() {
+        new["spec"] = json!({});
+    }
+    let (sent, warnings) = match kind.store {
+        Store::Workloads(Projection::Workload) => document::decode::<WorkloadSpec>(call, new),
+        Store::Workloads(_) => document::decode::<IgnoredAny>(call, new),
+        Store::Configuration(store) => (store.decode)(call, new),
+    }?;
+    check_identity(call, before, &sent)?;
+    match applied {
+        Some(applied) => managers.apply(&manager, applied, before, new, call.params.switch("force")?)?,
+        None => {
+            managers = Managers::parse(&sent.managed_fields).unwrap_or(managers);
+            managers.update(&manager, before, new);
+        }
+    }
+    let client = ClientMetadata {
+        labels: sent.labels,
+        annotations: sent.annotations,
+        generate_name: sent.generate_name,
+        managed_fields: managers.into_text(),
+        owner_references: if sent.owner_references.is_empty() {
+            String::new()
+        } else {
+            to_text(&sent.owner_references)
+        },
+        written_spec: workloads::own_spec(new).to_string(),
+        written_kind: kind.name.to_owned(),
+    };
+    if client.written_spec.len() > MAX_BODY {
+        return Err(ApiError::TooLarge(format!("spec: it would have more than {MAX_BODY} bytes")));
+    }
+    let faults = client.problems();
+    if faults.is_empty() { Ok((client, warnings)) } else { Err(kind.invalid(&sent.name, faults)) }
+}
+
+fn check_type(call: &Call, object: &Value) -> Result<(), ApiError> {
+    for (field, expected) in [("apiVersion", call.kind.api_version), ("kind", call.kind.name)] {
+        if object[field] != expected {
+            return Err(ApiError::Malformed(format!("{field} is {}, but this path has {expected}", object[field])));
+        }
+    }
+    Ok(())
+}
+
+fn check_name(call: &Call, name: &str) -> Result<(), ApiError> {
+    if call.name.is_empty() || name == call.name {
+        return Ok(());
+    }
+    Err(ApiError::Malformed(format!(
+        "the name of the object ({name}) does not match the name on the URL ({})",
+        call.name
+    )))
+}
+
+/// Checks that an object is the one in the path, and that its sender has seen the stored one.
+fn check_identity(call: &Call, before: &Value, sent: &SentMetadata) -> Result<(), ApiError> {
+    let (kind, name) = (call.kind, &sent.name);
+    check_name(call, name)?;
+    if call
+        .namespace
+        .as_ref()
+        .is_some_and(|namespace| !sent.namespace.is_empty() && sent.namespace != namespace.as_str())
+    {
+        return Err(ApiError::Malformed(
+            "the namespace of the provided object does not match the namespace sent on the request".into(),
+        ));
+    }
+    if !sent.finalizers.is_empty() {
+        return Err(kind.invalid_field(name, "metadata.finalizers", "they are not supported: leave them out"));
+    }
+    if before.is_null() {
+        return match sent.resource_version.is_empty() {
+            true => Ok(()),
+            false => Err(ApiError::Malformed("resourceVersion should not be set on objects to be created".into())),
+        };
+    }
+    let differs = |sent: &str, field| !sent.is_empty() && sent != metadata_text(before, field);
+    if differs(&sent.uid, "uid") {
+        return Err(kind.conflict(name, "Precondition failed: another object has this name now"));
+    }
+    if differs(&sent.resource_version, "resourceVersion") {
+        return Err(kind.conflict(name, MODIFIED));
+    }
+    Ok(())
+}

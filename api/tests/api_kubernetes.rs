@@ -1,0 +1,138 @@
+//! Kubernetes clients beside other programs, and states that only a fake core reaches quickly. `tests/conformance`
+//! has the comparison with a real API server.
+
+use std::time::Duration;
+
+use api::Settings;
+use engine::commands::Command;
+use protocol::control::{AttemptState, ClusterInfo};
+use protocol::workload::Framework;
+use serde_json::{Value, json};
+
+use crate::api_core::http::{Answer, JSON, Served, WORKLOADS, serve};
+use crate::api_core::{Core, batch, info, key, node};
+use crate::api_sign_in::native;
+
+const KUBECTL: (&str, &str) = ("user-agent", "kubectl/v1.34.3");
+
+async fn start(settings: Settings) -> (Core, Served) {
+    let core = Core::start();
+    core.handle.propose(Command::RaiseLevel { to: engine::Level(4) }).await.unwrap();
+    let frameworks = vec![Framework::Batch, Framework::Ray, Framework::Spark];
+    let info = ClusterInfo { manifests: frameworks.clone(), frameworks, ..info("eu-1", "eu-west", &["H100"]) };
+    core.join(info, vec![node("n-1", Some("H100"), 8)]).await;
+    let api = serve(&core, settings).await;
+    (core, api)
+}
+
+async fn get(api: &Served, path: &str) -> Value {
+    api.ask("GET", path, &[KUBECTL], "").await.json()
+}
+
+async fn label(api: &Served, path: &str) -> Answer {
+    let headers = [KUBECTL, ("content-type", "application/merge-patch+json")];
+    api.ask("PATCH", path, &headers, r#"{"metadata": {"labels": {"team": "x"}}}"#).await
+}
+
+#[tokio::test]
+async fn each_client_gets_the_metadata_that_it_can_read() {
+    let (_core, api) = start(Settings::default()).await;
+    api.post_yaml(&batch("a", 1, 1)).await;
+    for path in [&*format!("{WORKLOADS}/a"), "/apis/tidewater.dev/v1/resourcepools/default"] {
+        assert_eq!(label(&api, path).await.code, 200);
+        let watch = format!("{}?watch=true&timeoutSeconds=0", path.rsplit_once('/').unwrap().0);
+        for (agent, expected) in
+            [("kubectl", [true, true]), ("curl/8", [true, false]), ("tidewater/0.1.0", [false, false])]
+        {
+            for path in [path, &watch] {
+                let body = api.ask("GET", path, &[("user-agent", agent)], "").await.body;
+                assert_eq!(["labels", "managedFields"].map(|field| body.contains(field)), expected, "{agent}: {body}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_program_that_knows_no_labels_replaces_the_specification_and_keeps_them() {
+    let (_core, api) = start(Settings::default()).await;
+    let path = "/apis/tidewater.dev/v1/resourcepools/p";
+    let pool = |spec| {
+        json!({"apiVersion": "tidewater.dev/v1", "kind": "ResourcePool", "metadata": {"name": "p"}, "spec": spec})
+            .to_string()
+    };
+    api.ask("PUT", path, &[JSON, KUBECTL], &pool(json!({}))).await.failure(404, "NotFound");
+    assert_eq!(api.ask("PUT", path, &[JSON], &pool(json!({}))).await.code, 200);
+    label(&api, path).await;
+    api.ask("PUT", path, &[JSON], &pool(json!({"order": "leastServed"}))).await;
+    let object = get(&api, path).await;
+    assert_eq!((&object["spec"]["order"], &object["metadata"]["generation"]), (&json!("leastServed"), &json!(2)));
+    assert_eq!(object["metadata"]["labels"]["team"], "x");
+}
+
+#[tokio::test]
+async fn labels_of_lists_and_archived_workloads_are_selected() {
+    let (core, api) = start(Settings::default()).await;
+    let spec = json!({"batch": {"command": ["true"], "groups": [{"cpu": 1, "memory": "1Gi"}]}});
+    let item = |name, team| json!({"apiVersion": "tidewater.dev/v1", "kind": "Workload", "metadata": {"name": name, "labels": {"team": team}}, "spec": spec});
+    let list = json!({"kind": "List", "items": [item("a", "y"), item("b", "x"), item("c", "y")]});
+    let uid = api.ask("POST", WORKLOADS, &[JSON], &list.to_string()).await.json()["items"][0]["uid"].take();
+    core.handle.propose(Command::Cancel { key: key("default/a") }).await.unwrap();
+    let workloads = vec![(key("default/a"), serde_json::from_value(uid).unwrap())];
+    core.handle.propose(Command::Archive { workloads }).await.unwrap();
+    let selected = async |team| {
+        let list = api.get(&format!("{WORKLOADS}?labelSelector=team={team}")).await.json();
+        list["items"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|item| item["metadata"]["name"].as_str().unwrap())
+            .collect::<String>()
+    };
+    assert_eq!(selected("y").await, "ac");
+    let changed = label(&api, &format!("{WORKLOADS}/a")).await.json();
+    assert_eq!([selected("x").await, selected("y").await], ["ab", "c"]);
+    assert_eq!(label(&api, &format!("{WORKLOADS}/a")).await.json(), changed);
+}
+
+#[tokio::test]
+async fn native_objects_come_back_with_the_status_of_their_kind() {
+    let (core, api) = start(Settings::default()).await;
+    for (root, plural, field, states) in [
+        ("/apis/batch/v1", "jobs", "/conditions/0/type", [Value::Null, json!("Complete")]),
+        ("/apis/ray.io/v1", "rayjobs", "/jobStatus", [json!("RUNNING"), json!("SUCCEEDED")]),
+        (
+            "/apis/sparkoperator.k8s.io/v1beta2",
+            "sparkapplications",
+            "/applicationState/state",
+            [json!("RUNNING"), json!("COMPLETED")],
+        ),
+    ] {
+        let (path, mut sent) = (format!("{root}/namespaces/default/{plural}"), native(plural, plural));
+        sent["metadata"]["labels"].take();
+        assert_eq!(api.ask("POST", &path, &[JSON], &sent.to_string()).await.code, 201);
+        assert_eq!(core.place().await, 1);
+        for (report, expected) in [AttemptState::Running, AttemptState::Succeeded].into_iter().zip(states) {
+            core.report(&format!("default/{plural}"), report).await;
+            let mut object = get(&api, &path).await["items"][0].take();
+            assert_eq!(object["status"].pointer(field).unwrap_or(&Value::Null), &expected, "{object}");
+            object["spec"].as_object_mut().unwrap().remove("selector");
+            assert_eq!([&object["kind"], &object["spec"]], [&sent["kind"], &sent["spec"]]);
+        }
+    }
+}
+
+#[tokio::test]
+async fn bookmarks_come_on_request_and_an_expired_version_is_an_event() {
+    let (_core, api) = start(Settings { heartbeat: Duration::from_millis(20), ..Settings::default() }).await;
+    for path in [WORKLOADS, "/api/v1/pods", "/apis/tidewater.dev/v1/clusters"] {
+        let watch =
+            async |query| api.ask("GET", &format!("{path}?watch=true&timeoutSeconds=1&{query}"), &[KUBECTL], "").await;
+        let (without, with) = tokio::join!(watch(""), watch("allowWatchBookmarks=true"));
+        assert_eq!([without, with].map(|answer| answer.body.contains("BOOKMARK")), [false, true], "{path}");
+        let expired = watch("resourceVersion=999999").await;
+        assert_eq!(
+            (expired.code, &expired.json()["type"], &expired.json()["object"]["code"]),
+            (200, &json!("ERROR"), &json!(410))
+        );
+    }
+}

@@ -1,0 +1,130 @@
+//! Changes the metadata of a workload, and the fields of its specification that decide when and where it
+//! runs. A binding that was planned before is checked against the new ones.
+
+use std::sync::Arc;
+
+use protocol::api::ClientMetadata;
+use protocol::ids::{LogIndex, PoolName, Uid, WorkloadKey};
+use protocol::pool::PoolPath;
+use protocol::resources::Span;
+use protocol::workload::{PlacementSpec, RetrySpec, SpecError, WorkloadSpec};
+use record::Record;
+
+use super::context::CommandContext;
+use super::submit::check_companion;
+use super::{Outcome, Refusal};
+use crate::state::pools::PoolError;
+use crate::state::{Workload, WorkloadRecord};
+
+/// A change of a workload.
+#[derive(Debug, Clone, PartialEq, Eq, Record)]
+pub struct Edit {
+    /// The workload.
+    pub key: WorkloadKey,
+    /// Its UID.
+    pub uid: Uid,
+    /// The version on which the change is based. It must still be the latest.
+    pub version: LogIndex,
+    /// Its new fields; `None` if they stay.
+    pub fields: Option<EditableFields>,
+    /// Its new metadata.
+    pub metadata: Arc<ClientMetadata>,
+}
+
+/// The fields of a specification that can be changed.
+#[derive(Debug, Clone, PartialEq, Eq, Record)]
+pub struct EditableFields {
+    /// The pool, which only a queued workload can change.
+    pub pool: Option<PoolPath>,
+    /// The priority.
+    pub priority: i32,
+    /// The placement. A live attempt stays where it is.
+    pub placement: PlacementSpec,
+    /// The policy for retries.
+    pub retries: RetrySpec,
+    /// The grace period. That of a live attempt can only be shortened.
+    pub grace_period: Option<Span>,
+}
+
+impl EditableFields {
+    /// The names of these fields in the API.
+    pub const NAMES: [&str; 5] = ["gracePeriod", "placement", "pool", "priority", "retries"];
+
+    /// Copies the fields of a specification.
+    pub fn of(spec: &WorkloadSpec) -> Self {
+        Self {
+            pool: spec.pool.clone(),
+            priority: spec.priority,
+            placement: spec.placement.clone(),
+            retries: spec.retries.clone(),
+            grace_period: spec.grace_period,
+        }
+    }
+
+    fn applied_to(&self, spec: &WorkloadSpec) -> WorkloadSpec {
+        let Self { pool, priority, placement, retries, grace_period } = self.clone();
+        WorkloadSpec { pool, priority, placement, retries, grace_period, ..spec.clone() }
+    }
+}
+
+impl CommandContext<'_> {
+    pub(super) fn edit(&mut self, edit: &Edit) -> Result<Outcome, Refusal> {
+        let Edit { key, uid, version, fields, metadata } = edit;
+        let record = self.state.find(key).ok_or_else(|| Refusal::NoWorkload { key: key.clone() })?;
+        if record.uid() != *uid {
+            return Err(Refusal::OtherUid { key: key.clone(), uid: record.uid() });
+        }
+        if record.version() != *version {
+            return Err(PoolError::Changed { expected: version.0, now: record.version().0 }.into());
+        }
+        if fields.is_some() && record.phase().is_terminal() {
+            return Err(invalid("spec", "it can't be changed, because the workload has ended: submit a new one"));
+        }
+        let WorkloadRecord::InMemory(before) = record else {
+            self.state.relabel_archived(key, metadata, self.index);
+            self.workload_changed(key);
+            return Ok(Outcome::Set { version: self.index });
+        };
+        let before = before.clone();
+        let changes = fields.as_ref().map(|fields| self.checked(&before, fields)).transpose()?;
+        self.change(key, |workload, _| {
+            workload.metadata = Some(metadata.clone());
+            if let Some((spec, pool)) = changes {
+                (workload.spec, workload.pool) = (Arc::new(spec), pool);
+                workload.edits = workload.edits.saturating_add(1);
+            }
+        });
+        self.state.recount(&before);
+        Ok(Outcome::Set { version: self.index })
+    }
+
+    /// Returns the new specification and pool of a workload that has not ended.
+    fn checked(&self, workload: &Workload, fields: &EditableFields) -> Result<(WorkloadSpec, PoolName), Refusal> {
+        let (key, spec) = (&workload.key, fields.applied_to(&workload.spec));
+        let problems = spec.problems();
+        if !problems.is_empty() {
+            return Err(Refusal::Invalid(problems));
+        }
+        check_companion(key, &spec)?;
+        // Ownership rules may have changed since, which moves no workload.
+        let pool = if spec.pool == workload.spec.pool { workload.pool.clone() } else { self.pool_of(key, &spec)? };
+        let Some(attempt) = workload.live_attempt() else { return Ok((spec, pool)) };
+        if pool != workload.pool {
+            let problem =
+                "it can only be changed while the workload is queued, because a running one uses its pool's quota";
+            return Err(invalid("spec.pool", problem));
+        }
+        if spec.grace_period != workload.spec.grace_period {
+            let is_longer = |group| spec.grace_period_of(group) > workload.spec.grace_period_of(group);
+            if attempt.stop.is_some() || attempt.placement.iter().any(|placed| is_longer(&placed.group)) {
+                let problem = "while the workload runs, it can only be shortened, and only before it is stopped";
+                return Err(invalid("spec.gracePeriod", problem));
+            }
+        }
+        Ok((spec, pool))
+    }
+}
+
+fn invalid(field: &str, problem: &str) -> Refusal {
+    Refusal::Invalid(vec![SpecError { field: field.into(), problem: problem.into() }])
+}

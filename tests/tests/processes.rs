@@ -13,6 +13,7 @@ mod processes {
     pub mod balancer;
     pub mod certificates;
     pub mod commands;
+    pub mod conformance;
     pub mod cordons;
     pub mod crashes;
     pub mod cut;
@@ -26,11 +27,14 @@ mod processes {
     pub mod failover;
     pub mod federation;
     pub mod fenced;
+    pub mod flux;
     pub mod gpus;
     pub mod grace;
     pub mod histories;
+    pub mod hub;
     pub mod install;
     pub mod issuers;
+    pub mod kubectl;
     pub mod kubernetes;
     pub mod large;
     pub mod leadership;
@@ -61,9 +65,10 @@ use std::process::ExitCode;
 use libtest_mimic::{Arguments, Completion, Failed, Trial};
 use processes::environment::TestEnvironment;
 use processes::{
-    attempts, backup, bad_starts, certificates, commands, cordons, crashes, cut, damage, dashboard, demo, dev,
-    exhausted, failover, grace, histories, install, issuers, kubernetes, large, leadership, ledger, manifests, nodes,
-    operators, paths, pauses, program, readme, real_node, rights, shares, sign_in, tokens, upgrades, users,
+    attempts, backup, bad_starts, certificates, commands, conformance, cordons, crashes, cut, damage, dashboard, demo,
+    dev, exhausted, failover, flux, grace, histories, hub, install, issuers, kubectl, kubernetes, large, leadership,
+    ledger, manifests, nodes, operators, paths, pauses, program, readme, real_node, rights, shares, sign_in, tokens,
+    upgrades, users,
 };
 use testbed::images::program::PackError;
 use testbed::{BuildError, ImageError, MissingPrerequisite};
@@ -98,6 +103,10 @@ const TESTS: &[(&str, Test)] = &[
     ("upgrades::replace_coordinators_one_by_one_while_a_workload_runs", upgrades::one_by_one),
     ("rights::the_agent_needs_all_that_it_is_granted_and_no_more", rights::all_and_no_more),
     ("install::the_manifests_make_a_federation_that_runs_jobs_though_a_replica_moves", install::as_it_is),
+    ("conformance::kubectl_and_the_python_client_see_what_they_see_with_crds", conformance::with_crds),
+    ("kubectl::is_enough_for_daily_work", kubectl::daily_work),
+    ("kubectl::objects_have_the_types_that_kube_rs_expects", kubectl::kube_rs),
+    ("hub::serves_tidewater_and_its_rbac_decides", hub::decides),
     ("dev::runs_workloads_and_answers_every_command", dev::answers),
     ("sign_in::two_teams_can_neither_change_nor_read_each_others_work", sign_in::two_teams),
     ("sign_in::of_a_coordinator_follows_its_files_and_never_falls_back_to_open", sign_in::of_a_coordinator),
@@ -159,6 +168,7 @@ const BEFORE_RELEASE: &[(&str, Test)] = &[
     ("operators::decide_how_jobs_end", operators::decide_ends),
     ("manifests::with_missing_objects_try_the_next_cluster", manifests::missing_objects),
     ("issuers::of_others_sign_in_people_and_service_accounts", issuers::of_others),
+    ("flux::syncs_workloads_and_pools_and_finds_them_healthy", flux::syncs),
     ("grace::ray_and_spark_save_as_processes", grace::of_frameworks),
     ("grace::jobs_save_in_pods", grace::in_pods),
     ("grace::spark_saves_in_pods", grace::of_spark_in_pods),

@@ -109,6 +109,7 @@ fn api_server(
         .set("audit-log-path", files.at("audit.log"))
         // In MB, so that there is always a single file.
         .set("audit-log-maxsize", "1000000");
+    let list = settings.api_server_flags.iter().fold(list, |list, (flag, value)| list.set(flag, value));
     if settings.has(Component::ControllerManager) {
         list
     } else {

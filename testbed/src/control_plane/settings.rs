@@ -121,6 +121,8 @@ pub struct Settings {
     pub audit: Audit,
     /// The Pod Security Standard of namespaces without a label.
     pub default_pod_security: &'static str,
+    /// More flags of the API server, without their dashes, and their values.
+    pub api_server_flags: Vec<(&'static str, String)>,
     /// The lifetime of the processes.
     pub lifetime: Lifetime,
     /// The time limit for the start of each component.
@@ -137,6 +139,7 @@ impl Settings {
             node: None,
             audit: Audit::Changes,
             default_pod_security: "privileged",
+            api_server_flags: vec![],
             lifetime: Lifetime::Ours,
             patience: Duration::from_secs(240),
         }

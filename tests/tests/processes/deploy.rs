@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use testbed::{Binaries, ControlPlane, Tool};
 
 use super::environment::{MARK, TestEnvironment};
+use super::program::{CommandResult, Program};
 
 /// The namespace of the installation.
 pub const NAMESPACE: &str = "tidewater";
@@ -30,8 +31,20 @@ pub struct Kubectl<'w> {
 impl<'w> Kubectl<'w> {
     /// Uses the rights of a control plane's administrator.
     pub fn of(test_env: &'w TestEnvironment, binaries: &Binaries, plane: &ControlPlane) -> anyhow::Result<Self> {
+        Self::new(test_env, binaries, plane.kubeconfig())
+    }
+
+    /// Uses a kubeconfig.
+    pub fn new(test_env: &'w TestEnvironment, binaries: &Binaries, kubeconfig: PathBuf) -> anyhow::Result<Self> {
         let program = binaries.path(Tool::Kubectl).context("kubectl was not asked for")?.to_owned();
-        Ok(Self { test_env, program, kubeconfig: plane.kubeconfig() })
+        Ok(Self { test_env, program, kubeconfig })
+    }
+
+    /// Runs a command, whose arguments are separated by spaces, and checks its exit code.
+    pub fn line(&self, line: &str, code: i32) -> anyhow::Result<CommandResult> {
+        let mut command = self.command(&line.split(' ').collect::<Vec<_>>());
+        command.current_dir(self.test_env.path(""));
+        Program::run(command, &self.test_env.path("tmp"))?.with_code(code).with_context(|| format!("kubectl {line}"))
     }
 
     /// Returns the same program with another kubeconfig.

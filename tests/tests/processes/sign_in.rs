@@ -81,7 +81,8 @@ fn write_bindings(test_env: &TestEnvironment) -> anyhow::Result<()> {
     test_env.write("bindings.yaml", block.trim_start_matches("yaml")).map(drop)
 }
 
-fn secure_dev(test_env: &TestEnvironment) -> anyhow::Result<(Program, String, User<'_>)> {
+/// Starts `dev --secure` with the manual's bindings. Returns it with its URL and its admin.
+pub fn secure_dev(test_env: &TestEnvironment) -> anyhow::Result<(Program, String, User<'_>)> {
     let mut dev = test_env.start("dev", &["dev", "--secure", "--data-dir", "dev", "--port", "0"])?;
     let (url, admin) = (dev.line("ready: ")?, User::new(test_env, "admin", "dev/kubeconfig"));
     write_bindings(test_env)?;

@@ -30,38 +30,30 @@ const SECONDS: u64 = 10;
 /// The CPU time of each measurement.
 const MEASURE: Duration = Duration::from_secs(2);
 
-/// The generated readings of one cluster.
-struct Cluster {
+/// The generated readings of some nodes.
+pub struct Readings {
     rng: ChaCha8Rng,
     readings: Vec<[(u8, u64); GPUS as usize]>,
     sequences: Vec<u64>,
-    table: Table,
 }
 
-impl Cluster {
-    fn new(nodes: usize) -> Result<Self> {
-        let declared = (0..nodes)
-            .map(|n| {
-                Ok(DeclaredNode {
-                    name: name(n)?,
-                    sku: None,
-                    devices: 0,
-                    cpu_milli: 192_000,
-                    memory_mib: 2_000_000,
-                    zone: None,
-                })
-            })
-            .collect::<Result<Vec<_>>>()?;
+/// Returns a node whose GPUs are known only from its readings.
+pub fn declared_node(node: usize) -> Result<DeclaredNode> {
+    Ok(DeclaredNode { name: name(node)?, sku: None, devices: 0, cpu_milli: 192_000, memory_mib: 2_000_000, zone: None })
+}
+
+impl Readings {
+    pub fn new(nodes: usize) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(nodes as u64);
         // Training jobs: busy, and using most of an 80 GB device.
         let readings = (0..nodes)
             .map(|_| std::array::from_fn(|_| (rng.random_range(60..100), rng.random_range(20_000..78_000))))
             .collect();
-        Ok(Self { rng, readings, sequences: vec![0; nodes], table: Table::new(&declared) })
+        Self { rng, readings, sequences: vec![0; nodes] }
     }
 
-    /// Reports a node's next frame. All values of all devices change, the memory by up to 512 MiB.
-    fn report(&mut self, node: usize, now: MonotonicMs) -> Result<()> {
+    /// Returns a node's next frame. All values of all devices change, the memory by up to 512 MiB.
+    pub fn next(&mut self, node: usize) -> Result<NodeFrame> {
         self.sequences[node] += 1;
         let mut devices = Vec::with_capacity(GPUS as usize);
         for (index, (activity, memory)) in (0u32..).zip(&mut self.readings[node]) {
@@ -85,7 +77,7 @@ impl Cluster {
                 xids: Xids::default(),
             });
         }
-        let frame = NodeFrame {
+        Ok(NodeFrame {
             node: name(node)?,
             sequence: self.sequences[node],
             full: self.sequences[node] == 1,
@@ -93,9 +85,7 @@ impl Cluster {
             driver: DriverState::Ready { version: "580".into() },
             devices,
             holders: None,
-        };
-        self.table.node_frame(&frame, now);
-        Ok(())
+        })
     }
 }
 
@@ -112,26 +102,27 @@ struct Recording {
 }
 
 fn record(nodes: usize) -> Result<Recording> {
-    let mut cluster = Cluster::new(nodes)?;
+    let mut readings = Readings::new(nodes);
+    let mut table = Table::new(&(0..nodes).map(declared_node).collect::<Result<Vec<_>>>()?);
     for node in 0..nodes {
-        cluster.report(node, MonotonicMs(0))?;
+        table.node_frame(&readings.next(node)?, MonotonicMs(0));
     }
     let mut uplink = Uplink::new(Pace { frame_every_ms: FRAME_MS, heartbeat_ms: 1_000 });
-    let mut frame = |cluster: &mut Cluster, now| {
-        uplink.note(&cluster.table);
-        cluster.table.clear_changed();
-        uplink.poll(&cluster.table, CommandNumber(1), now).context("a frame is due")
+    let mut frame = |table: &mut Table, now| {
+        uplink.note(table);
+        table.clear_changed();
+        uplink.poll(table, CommandNumber(1), now).context("a frame is due")
     };
-    let snapshot = encode_frame(&AgentMessage::Capacity(frame(&mut cluster, MonotonicMs(0))?))?;
-    let phases: Vec<u64> = (0..nodes).map(|_| cluster.rng.random_range(0..1000 / FRAME_MS)).collect();
+    let snapshot = encode_frame(&AgentMessage::Capacity(frame(&mut table, MonotonicMs(0))?))?;
+    let phases: Vec<u64> = (0..nodes).map(|_| readings.rng.random_range(0..1000 / FRAME_MS)).collect();
     let mut recording = Recording { snapshot, frames: vec![], fields: 0, updates: 0 };
     for tick in 1..=SECONDS * 1000 / FRAME_MS {
         let now = MonotonicMs(tick * FRAME_MS);
         for node in (0..nodes).filter(|n| phases[*n] == tick % (1000 / FRAME_MS)) {
-            cluster.report(node, now)?;
+            table.node_frame(&readings.next(node)?, now);
             recording.updates += 1;
         }
-        let frame = frame(&mut cluster, now)?;
+        let frame = frame(&mut table, now)?;
         let CapacityFrame::Delta(delta) = &frame else { anyhow::bail!("a snapshot where a delta was due") };
         recording.fields += (delta.activity.values.len() + delta.memory_moved_mib.values.len()) as u64;
         recording.frames.push(encode_frame(&AgentMessage::Capacity(frame))?);

@@ -17,10 +17,12 @@ mod footprint;
 mod grace;
 mod ingest;
 mod jobs;
+mod kubernetes_api;
 mod load;
 mod nodes;
 mod plan;
 mod quality;
+mod query;
 mod records;
 mod result;
 mod sign_in;
@@ -64,6 +66,10 @@ enum Name {
     Grace,
     /// Time that sign-in adds to a request, with 1,000 users and 10,000 bindings
     SignIn,
+    /// Creates, lists and watches of Kubernetes clients, compared with kube-apiserver
+    Api,
+    /// Time of a capacity query on 10,000 nodes that all report
+    Query,
 }
 
 /// Runs a benchmark, prints a table and, as the last line, a JSON object.
@@ -105,6 +111,8 @@ fn main() -> ExitCode {
         Name::StartLatency => start_latency::run(args.quick),
         Name::Grace => grace::run(args.quick),
         Name::SignIn => sign_in::run(args.quick),
+        Name::Api => kubernetes_api::run(args.quick),
+        Name::Query => query::run(args.quick),
         Name::Records => records::run(args.quick),
         Name::Waits => waits::run(args.quick, args.save),
     };

@@ -9,7 +9,7 @@
 //!
 //! `fleet` has the jobs and nodes, `agents` the clusters, and `kubernetes` the same for kube-scheduler.
 
-mod agents;
+pub mod agents;
 mod fleet;
 mod kubernetes;
 mod latency;
@@ -82,7 +82,7 @@ async fn throughput(
     let address = federation.replicas[leader].http;
     let mut queue = Queue { client: Submitter::connect(address, String::new()).await?, mix, submitted: 0 };
     queue.fill_to(sizes.queued).await?;
-    let agents = Agents::start(&federation, mix, nodes).await?;
+    let agents = Agents::start(&federation, nodes, |number| mix.node(number)).await?;
     queue.keep_full(&agents, sizes.queued, sizes.warm_up).await?;
 
     let (processes, term) = (federation.processes(), metric(&federation, leader, "raft_term").await?);

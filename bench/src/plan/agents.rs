@@ -7,17 +7,17 @@ use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
-use agent::cluster::{Agent, AgentConfig, ExternalState, Input, Journal, Output};
+use agent::cluster::{Agent, AgentConfig, DeclaredNode, ExternalState, Input, Journal, NodeInput, NodeSession, Output};
 use anyhow::{Result, bail};
 use protocol::codec::encode_frame;
 use protocol::control::{AgentMessage, AttemptReport, AttemptState, ClusterInfo};
 use protocol::ids::{AttemptId, Incarnation, MonotonicMs, ReplicaId, Term, WorkloadName};
+use protocol::node::NodeFrame;
 use protocol::quic::{AGENT_ALPN, Credentials, client_config, read_frame, replica_server_name};
 use protocol::workload::Framework;
 use quinn::{Endpoint, RecvStream, SendStream};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-use super::fleet::JobMix;
 use crate::federation::Federation;
 
 /// The number of nodes in a cluster.
@@ -44,7 +44,11 @@ struct Fleet {
 
 impl Agents {
     /// Starts clusters with this many nodes in all.
-    pub async fn start(federation: &Federation, mix: &JobMix, nodes: usize) -> Result<Self> {
+    pub async fn start(
+        federation: &Federation,
+        nodes: usize,
+        node: impl Fn(usize) -> Result<DeclaredNode>,
+    ) -> Result<Self> {
         let agents = Self(Arc::new(Mutex::new(Fleet {
             began: Instant::now(),
             clusters: vec![],
@@ -67,7 +71,8 @@ impl Agents {
                 links.push(link);
                 sessions.push(agents.clone().read(cluster, id, receive));
             }
-            agents.fleet().clusters.push((open(&name, mix, first..nodes.min(first + CLUSTER))?, links));
+            let own = (first..nodes.min(first + CLUSTER)).map(&node).collect::<Result<_>>()?;
+            agents.fleet().clusters.push((open(&name, own)?, links));
         }
         sessions.into_iter().for_each(|session| agents.spawn(session));
         agents.spawn(agents.clone().tick());
@@ -78,6 +83,13 @@ impl Agents {
     pub fn started(&self) -> Result<usize> {
         let mut fleet = self.fleet();
         fleet.error.take().map_or(Ok(fleet.starts.len()), Err)
+    }
+
+    /// Gives a node's readings to its agent.
+    pub fn report(&self, node: usize, frame: NodeFrame) -> Result<()> {
+        let opened = frame.full.then(|| NodeInput::Opened { node: frame.node.clone() });
+        let (session, mut inputs) = (NodeSession(node as u64 + 1), opened.into_iter().chain([NodeInput::Frame(frame)]));
+        inputs.try_for_each(|input| self.fleet().step(node / CLUSTER, Input::Node { session, input }))
     }
 
     /// Returns when each workload was started.
@@ -154,7 +166,7 @@ impl Fleet {
 }
 
 /// Opens an agent without a journal on disk, like those in Kubernetes.
-fn open(name: &str, mix: &JobMix, nodes: std::ops::Range<usize>) -> Result<Agent> {
+fn open(name: &str, nodes: Vec<DeclaredNode>) -> Result<Agent> {
     let info = ClusterInfo {
         name: name.parse()?,
         region: "here".parse()?,
@@ -165,7 +177,7 @@ fn open(name: &str, mix: &JobMix, nodes: std::ops::Range<usize>) -> Result<Agent
         prices: vec![],
         separates_jobs: true,
     };
-    let config = AgentConfig::new(info, nodes.map(|number| mix.node(number)).collect::<Result<_>>()?);
+    let config = AgentConfig::new(info, nodes);
     let (now, incarnation) = (SystemTime::now().into(), Incarnation(1));
     let journal = Journal::rebuilt(ExternalState { incarnation, term: Term(0), revision: 1, attempts: vec![] }, now);
     Ok(Agent::open(journal, config, vec![], MonotonicMs(0), now)?.0)

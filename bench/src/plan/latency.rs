@@ -51,7 +51,7 @@ impl JobClient for Submitter {
 /// Measures three replicas with the smaller fleet.
 pub async fn measure(program: &Path, folder: &Path, mix: &JobMix, sizes: &Sizes) -> Result<Value> {
     let federation = Federation::start(program, folder).await?;
-    let agents = Agents::start(&federation, mix, sizes.fleets[0]).await?;
+    let agents = Agents::start(&federation, sizes.fleets[0], |number| mix.node(number)).await?;
     tokio::time::sleep(SETTLE).await;
     let address = federation.replicas[federation.leader().await?].http;
     let clients = try_join_all((0..CLIENTS).map(|_| Submitter::connect(address, String::new()))).await?;

@@ -1,0 +1,154 @@
+//! The Kubernetes API of one coordinator, and kube-apiserver with one etcd member and a CRD. Both get the same
+//! workloads from the same client, over HTTPS, one server after the other. Both sync each write, and log it for
+//! audits. The coordinator's limits for each user are lifted.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use access::ca::UserCa;
+use anyhow::{Context, Result, ensure};
+use futures_util::future::try_join_all;
+use futures_util::{AsyncBufRead, AsyncBufReadExt, StreamExt, TryStreamExt, stream};
+use http::Request;
+use kube::Client;
+use serde_json::{Map, Value, json};
+use testbed::{Binaries, ControlPlane, Settings};
+
+use crate::federation::Federation;
+use crate::result::{Figures, load_average, round, table};
+
+const CLIENTS: usize = 64;
+const LIMITS: &str =
+    "limits: {requestsPerSecond: 1000000, bytesPerSecond: 100Gi, connections: 2000, queuedWorkloads: 1000000}";
+const TIMEOUT: Duration = Duration::from_secs(300);
+
+#[derive(Clone, Copy)]
+struct Sizes {
+    objects: usize,
+    watchers: usize,
+    /// The number of workloads that are created for the watchers.
+    events: usize,
+}
+
+/// Runs the benchmark.
+pub fn run(quick: bool) -> Result<Figures> {
+    let sizes = match quick {
+        true => Sizes { objects: 500, watchers: 10, events: 20 },
+        false => Sizes { objects: 100_000, watchers: 1_000, events: 500 },
+    };
+    let program = crate::built::tidewater()?;
+    let folder = tempfile::tempdir_in(program.parent().context("a program lies in a folder")?)?;
+    let mut json = Map::from_iter([("load_average_before".into(), json!(load_average()))]);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let own = runtime.block_on(Box::pin(tidewater(&program, folder.path(), sizes)))?;
+    let other = runtime.block_on(Box::pin(api_server(folder.path(), sizes)))?;
+    let mut shown = table(&["per second", "Tidewater", "kube-apiserver", "ratio"]);
+    for ((name, own), other) in ["creates", "list", "fanout"].into_iter().zip(own).zip(other) {
+        let figures = [own.round(), other.round(), round(own / other)];
+        shown.add_row([name.to_owned()].into_iter().chain(figures.map(|figure| figure.to_string())));
+        let keys = [format!("{name}_per_s"), format!("kube_apiserver_{name}_per_s"), format!("{name}_ratio")];
+        json.extend(keys.into_iter().zip(figures.map(Value::from)));
+    }
+    Ok(Figures { table: shown, json })
+}
+
+async fn tidewater(program: &Path, folder: &Path, sizes: Sizes) -> Result<[f64; 3]> {
+    let ca = UserCa::open(&folder.join("access"))?;
+    ca.write_server(&[])?;
+    ca.write_access_file(&format!("[]\n{LIMITS}"))?;
+    let mut federation = Federation::start_replicas(program, folder, 1).await?;
+    federation.kill_replica(0)?;
+    federation.replicas[0].arguments = vec!["--access".into(), ca.access_file().into()];
+    federation.start_replica(0)?;
+    federation.leader().await?;
+    let kubeconfig = folder.join("kubeconfig");
+    std::fs::write(&kubeconfig, ca.admin_kubeconfig(&format!("https://{}", federation.replicas[0].http))?)?;
+    measure(&testbed::connect(&kubeconfig).await?, sizes).await
+}
+
+async fn api_server(folder: &Path, sizes: Sizes) -> Result<[f64; 3]> {
+    let settings = Settings::api_only(folder.join("plane"));
+    let binaries = Binaries::provide(&settings.tools(), &|line| eprintln!("{line}"))?;
+    let plane = ControlPlane::start(&binaries, settings).await?;
+    // Without a schema, it has less to check than Tidewater.
+    let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
+    let spec = json!({
+        "group": "tidewater.dev", "names": {"kind": "Workload", "plural": "workloads"}, "scope": "Namespaced",
+        "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}],
+    });
+    let metadata = json!({"name": "workloads.tidewater.dev"});
+    plane.serve(&[json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition", "metadata": metadata, "spec": spec})]).await?;
+    // For five seconds after a CRD is established, the API server delays each creation by two.
+    tokio::time::sleep(Duration::from_secs(6)).await;
+    testbed::make_namespace(&plane.client(), "watched").await?;
+    let rates = measure(&plane.client(), sizes).await;
+    plane.stop();
+    rates
+}
+
+/// Returns created objects, listed objects and delivered events per second.
+async fn measure(client: &Client, sizes: Sizes) -> Result<[f64; 3]> {
+    let per_s = |count: usize, began: Instant| count as f64 / began.elapsed().as_secs_f64();
+    let list: Value = client.request(get("watched", "limit=1")?).await?;
+    let query =
+        format!("watch=true&resourceVersion={}", list["metadata"]["resourceVersion"].as_str().context("no version")?);
+    let open = async |_| anyhow::Ok(client.request_stream(get("watched", &query)?).await?);
+    let watches: Vec<_> = stream::iter(0..sizes.watchers).map(open).buffered(CLIENTS).try_collect().await?;
+    let began = Instant::now();
+    let received = try_join_all(watches.into_iter().map(|watch| read(watch, Some(sizes.events))));
+    let both = async { tokio::try_join!(create(client, "watched", sizes.events), received) };
+    tokio::time::timeout(TIMEOUT, both).await.context("the watchers miss events")??;
+    let fanout = per_s(sizes.watchers * sizes.events, began);
+
+    let began = Instant::now();
+    create(client, "default", sizes.objects).await?;
+    let creates = per_s(sizes.objects, began);
+
+    let mut lists = vec![];
+    for _ in 0..3 {
+        let began = Instant::now();
+        let bytes = read(client.request_stream(get("default", "")?).await?, None).await?;
+        lists.push(per_s(sizes.objects, began));
+        ensure!(bytes > 500 * sizes.objects, "a list has only {bytes} bytes");
+    }
+    lists.sort_by(f64::total_cmp);
+    Ok([creates, lists[1], fanout])
+}
+
+fn request(namespace: &str, query: &str) -> http::request::Builder {
+    let uri = format!("{}/namespaces/{namespace}/workloads?{query}", api::ROOT);
+    Request::builder().uri(uri).header("user-agent", "bench kubernetes").header("content-type", "application/json")
+}
+
+fn get(namespace: &str, query: &str) -> Result<Request<Vec<u8>>> {
+    Ok(request(namespace, query).body(vec![])?)
+}
+
+async fn create(client: &Client, namespace: &str, count: usize) -> Result<()> {
+    let create = async |number| {
+        let metadata = format!(r#"{{"name":"w{number}","labels":{{"team":"research"}}}}"#);
+        let spec = r#"{"batch":{"command":["python","train.py"],"groups":[{"cpu":8,"memory":"64Gi","gpus":1}]}}"#;
+        let object =
+            format!(r#"{{"apiVersion":"tidewater.dev/v1","kind":"Workload","metadata":{metadata},"spec":{spec}}}"#);
+        anyhow::Ok(
+            client.request_text(request(namespace, "").method("POST").body(object.into_bytes())?).await.map(drop)?,
+        )
+    };
+    stream::iter(0..count).map(create).buffer_unordered(CLIENTS).try_collect().await
+}
+
+/// Reads a response to its end, or until it has this many lines. Returns its size.
+async fn read(response: impl AsyncBufRead, lines: Option<usize>) -> Result<usize> {
+    let (mut response, mut bytes, mut seen) = (std::pin::pin!(response), 0, 0);
+    while lines.is_none_or(|lines| seen < lines) {
+        let chunk = response.fill_buf().await?;
+        let length = chunk.len();
+        if length == 0 {
+            ensure!(lines.is_none(), "a watch has ended after {seen} events");
+            break;
+        }
+        (bytes, seen) = (bytes + length, seen + chunk.iter().filter(|byte| **byte == b'\n').count());
+        response.consume_unpin(length);
+    }
+    Ok(bytes)
+}

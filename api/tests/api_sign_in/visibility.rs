@@ -85,8 +85,16 @@ async fn a_preempted_workload_does_not_name_its_preemptor_even_after_its_deletio
 
     site.ask(&site.root, "DELETE", "…/namespaces/team-a/workloads/covert-urgent", &Value::Null).await;
     site.core.report("team-a/covert-urgent", AttemptState::Stopped).await;
-    let own = site.get(&bob, "…/namespaces/team-b/workloads/own").await.body;
-    assert!(own.contains("preempted by another workload of pool research") && !own.contains("covert"), "{own}");
+    // Until the replica's copy for sign-in has the deletion, the text also has the preemptor's size.
+    for _ in 0..200 {
+        let own = site.get(&bob, "…/namespaces/team-b/workloads/own").await.body;
+        assert!(!own.contains("covert"), "{own}");
+        if own.contains("preempted by another workload of pool research") {
+            return;
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+    }
+    panic!("the deleted preemptor is not called another workload");
 }
 
 #[tokio::test]

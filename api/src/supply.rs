@@ -149,8 +149,8 @@ pub struct SupplyKey {
 
 /// Returns the resources of a cluster by model, source and sharing.
 pub fn by_key(view: &View<'_>, cluster: &Cluster) -> BTreeMap<SupplyKey, Supply> {
-    let mut supplies = BTreeMap::<SupplyKey, Supply>::new();
-    let Some(capacity) = view.capacity.clusters.get(&cluster.info.name) else { return supplies };
+    let mut supplies = Vec::<(SupplyKey, Supply)>::new();
+    let Some(capacity) = view.capacity.clusters.get(&cluster.info.name) else { return BTreeMap::new() };
     let placeable = ClusterPhase::of(view, cluster) == ClusterPhase::Ready;
     let in_flight = in_flight(view.state, cluster, capacity.watermark);
     for node in &capacity.nodes {
@@ -159,8 +159,14 @@ pub fn by_key(view: &View<'_>, cluster: &Cluster) -> BTreeMap<SupplyKey, Supply>
         let [ghosts, sick, foreign] = [node.ghosts, node.sick, node.foreign].map(u64::from);
         let all = node.total.gpus();
         let unheld = node.whole_devices().saturating_sub(taken.gpus());
-        let row = SupplyKey { sku: node.sku.clone(), source: node.source, sharing: node.sharing };
-        let supply = supplies.entry(row).or_default();
+        // A cluster has few rows, so searching them costs less than a key for each node.
+        let is_own = |key: &SupplyKey| (key.source, key.sharing, &key.sku) == (node.source, node.sharing, &node.sku);
+        let row = supplies.iter().position(|(key, _)| is_own(key)).unwrap_or_else(|| {
+            let key = SupplyKey { sku: node.sku.clone(), source: node.source, sharing: node.sharing };
+            supplies.push((key, Supply::default()));
+            supplies.len() - 1
+        });
+        let supply = &mut supplies[row].1;
         supply.nodes += 1;
         supply.total += node.total;
         supply.gpus.total += all;
@@ -178,7 +184,7 @@ pub fn by_key(view: &View<'_>, cluster: &Cluster) -> BTreeMap<SupplyKey, Supply>
             supply.activity_devices += all;
         }
     }
-    supplies
+    supplies.into_iter().collect()
 }
 
 /// Returns the sum of all models.

@@ -136,3 +136,20 @@ async fn bookmarks_come_on_request_and_an_expired_version_is_an_event() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_dry_run_only_warns_of_a_pool_that_may_come_with_the_object() {
+    let (_core, api) = start(Settings::default()).await;
+    let batch = json!({"command": ["true"], "groups": [{"cpu": 1, "memory": "1Gi"}]});
+    for (path, kind, spec) in [
+        (WORKLOADS, "Workload", json!({"pool": "ml/new", "batch": batch})),
+        ("/apis/tidewater.dev/v1/resourcepools", "ResourcePool", json!({"parent": "new"})),
+        ("/apis/tidewater.dev/v1/ownershiprules", "OwnershipRule", json!({"pool": "new"})),
+    ] {
+        let object = json!({"apiVersion": "tidewater.dev/v1", "kind": kind, "metadata": {"name": "a"}, "spec": spec});
+        let tried = api.ask("POST", &format!("{path}?dryRun=All"), &[JSON, KUBECTL], &object.to_string()).await;
+        assert_eq!(tried.code, 201, "{}", tried.body);
+        assert!(tried.headers.iter().any(|(name, text)| name == "warning" && text.contains("no pool new")), "{kind}");
+        api.ask("POST", path, &[JSON, KUBECTL], &object.to_string()).await.failure(422, "Invalid");
+    }
+}

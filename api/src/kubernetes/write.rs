@@ -3,10 +3,12 @@
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use coordinator::handle::Consistency;
 use manifest::NamePrefix;
 use protocol::api::ClientMetadata;
-use protocol::ids::Uid;
-use protocol::workload::WorkloadSpec;
+use protocol::ids::{PoolName, Uid};
+use protocol::pool::objects::POOL_KIND;
+use protocol::workload::{POOL_LABEL, SpecError, WorkloadSpec};
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
@@ -138,16 +140,25 @@ async fn write(
 ) -> Result<Written, ApiError> {
     let before = current.map_or(&Value::Null, |(object, _)| object);
     let (client, mut warnings) = prepare(call, before, &mut new, applied)?;
-    let mut object = match (call.kind.store, current) {
-        (Store::Configuration(store), _) => store.put(call, current.map(|(object, _)| object), &new, client).await?,
+    let stored = match (call.kind.store, current) {
+        (Store::Configuration(store), _) => store.put(call, current.map(|(object, _)| object), &new, client).await,
         (Store::Workloads(projection), Some((_, Some(copy)))) => {
-            workloads::update(call, projection, (before, copy), &new, client).await?
+            workloads::update(call, projection, (before, copy), &new, client).await
         }
         (Store::Workloads(projection), _) => {
-            let (object, more) = workloads::create(call, projection, &new, client).await?;
-            warnings.extend(more);
-            object
+            workloads::create(call, projection, &new, client).await.map(|(object, more)| {
+                warnings.extend(more);
+                object
+            })
         }
+    };
+    let mut object = match stored {
+        // Flux creates nothing until all its dry runs have passed, so it could never add a pool with its first user.
+        Err(error) if call.dry_run.is_on() && lacks_only_its_pool(call, &new, &error).await? => {
+            warnings.push(format!("{error}; this fails unless that pool is created first"));
+            new
+        }
+        stored => stored?,
     };
     // `kubectl diff` and Flux compare a dry run's result with the object, so only the change may differ.
     if call.dry_run.is_on() {
@@ -158,6 +169,24 @@ async fn write(
         remove_nulls(&mut object);
     }
     Ok(Written { code: if current.is_some() { StatusCode::OK } else { StatusCode::CREATED }, object, warnings })
+}
+
+/// Returns true if an object was rejected because the pool that it names, or its parent, does not exist.
+async fn lacks_only_its_pool(call: &Call, object: &Value, error: &ApiError) -> Result<bool, ApiError> {
+    let ApiError::OfObject { cause, .. } = error else { return Ok(false) };
+    let is_about_pool = |fault: &SpecError| ["spec.parent", "spec.pool"].contains(&fault.field.as_str());
+    let path = match call.kind.store {
+        Store::Workloads(Projection::Native(_)) => &object["metadata"]["labels"][POOL_LABEL],
+        _ if call.kind.name == POOL_KIND => &object["spec"]["parent"],
+        _ => &object["spec"]["pool"],
+    };
+    let pool = path.as_str().and_then(|path| PoolName::new(path.rsplit('/').next()?).ok());
+    match (&**cause, pool) {
+        (ApiError::Invalid { faults, .. }, Some(pool)) if faults.iter().all(is_about_pool) => {
+            call.api.read(Consistency::Stale, move |view| view.state.pools.spec(&pool).is_none()).await
+        }
+        _ => Ok(false),
+    }
 }
 
 /// Checks and completes an object. Returns the metadata to store with it, and warnings.

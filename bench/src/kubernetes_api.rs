@@ -3,6 +3,7 @@
 //! audits. The coordinator's limits for each user are lifted.
 
 use std::path::Path;
+use std::pin::Pin;
 use std::time::{Duration, Instant};
 
 use access::ca::UserCa;
@@ -90,12 +91,11 @@ async fn api_server(folder: &Path, sizes: Sizes) -> Result<[f64; 3]> {
 async fn measure(client: &Client, sizes: Sizes) -> Result<[f64; 3]> {
     let per_s = |count: usize, began: Instant| count as f64 / began.elapsed().as_secs_f64();
     let list: Value = client.request(get("watched", "limit=1")?).await?;
-    let query =
-        format!("watch=true&resourceVersion={}", list["metadata"]["resourceVersion"].as_str().context("no version")?);
-    let open = async |_| anyhow::Ok(client.request_stream(get("watched", &query)?).await?);
+    let version = &list["metadata"]["resourceVersion"];
+    let open = |_| watch(client, version);
     let watches: Vec<_> = stream::iter(0..sizes.watchers).map(open).buffered(CLIENTS).try_collect().await?;
     let began = Instant::now();
-    let received = try_join_all(watches.into_iter().map(|watch| read(watch, Some(sizes.events))));
+    let received = try_join_all(watches.into_iter().map(|watch| follow(client, watch, version.clone(), sizes.events)));
     let both = async { tokio::try_join!(create(client, "watched", sizes.events), received) };
     tokio::time::timeout(TIMEOUT, both).await.context("the watchers miss events")??;
     let fanout = per_s(sizes.watchers * sizes.events, began);
@@ -107,7 +107,7 @@ async fn measure(client: &Client, sizes: Sizes) -> Result<[f64; 3]> {
     let mut lists = vec![];
     for _ in 0..3 {
         let began = Instant::now();
-        let bytes = read(client.request_stream(get("default", "")?).await?, None).await?;
+        let bytes = read(client.request_stream(get("default", "")?).await?).await?;
         lists.push(per_s(sizes.objects, began));
         ensure!(bytes > 500 * sizes.objects, "a list has only {bytes} bytes");
     }
@@ -137,18 +137,33 @@ async fn create(client: &Client, namespace: &str, count: usize) -> Result<()> {
     stream::iter(0..count).map(create).buffer_unordered(CLIENTS).try_collect().await
 }
 
-/// Reads a response to its end, or until it has this many lines. Returns its size.
-async fn read(response: impl AsyncBufRead, lines: Option<usize>) -> Result<usize> {
-    let (mut response, mut bytes, mut seen) = (std::pin::pin!(response), 0, 0);
-    while lines.is_none_or(|lines| seen < lines) {
-        let chunk = response.fill_buf().await?;
-        let length = chunk.len();
-        if length == 0 {
-            ensure!(lines.is_none(), "a watch has ended after {seen} events");
-            break;
+/// Reads a response, and returns its size.
+async fn read(response: impl AsyncBufRead) -> Result<usize> {
+    Ok(futures_util::io::copy_buf(response, &mut futures_util::io::sink()).await? as usize)
+}
+
+type Watch = Pin<Box<dyn AsyncBufRead>>;
+
+async fn watch(client: &Client, since: &Value) -> Result<Watch> {
+    let query = format!("watch=true&resourceVersion={}", since.as_str().context("no version")?);
+    Ok(Box::pin(client.request_stream(get("watched", &query)?).await?))
+}
+
+/// Reads this many events. kube-apiserver ends a watch that falls behind, which then continues, as an informer's does.
+async fn follow(client: &Client, mut events: Watch, mut version: Value, count: usize) -> Result<()> {
+    let (mut line, mut last, mut seen) = (vec![], vec![], 0);
+    while seen < count {
+        line.clear();
+        if events.read_until(b'\n', &mut line).await? > 0 {
+            ensure!(line.starts_with(br#"{"type":"ADDED""#), "{}", String::from_utf8_lossy(&line));
+            std::mem::swap(&mut line, &mut last);
+            seen += 1;
+            continue;
         }
-        (bytes, seen) = (bytes + length, seen + chunk.iter().filter(|byte| **byte == b'\n').count());
-        response.consume_unpin(length);
+        if seen > 0 {
+            version = serde_json::from_slice::<Value>(&last)?["object"]["metadata"]["resourceVersion"].take();
+        }
+        events = watch(client, &version).await?;
     }
-    Ok(bytes)
+    Ok(())
 }

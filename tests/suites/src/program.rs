@@ -1,5 +1,6 @@
 //! A test program from cargo's messages, which runs as cargo would run it.
 
+use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::io::{self, BufRead, BufReader, PipeReader};
 use std::path::{Path, PathBuf};
@@ -45,6 +46,8 @@ pub struct ProgramResult {
 
 /// The program that users run. Tests of processes start it.
 const PRODUCT: &str = "tidewater";
+/// The other programs and libraries that the tests of a package start or load. Cargo may build them after the tests.
+const NEEDED: [(&str, &str); 3] = [("agent", "tidewater-guard"), ("tests", "fake_nvml"), ("xtask", "xtask")];
 
 /// Reads cargo's messages while it builds, and calls `start` with each test program that can run.
 /// CPU-bound programs wait for the end of the build, which needs the CPU too.
@@ -52,20 +55,23 @@ const PRODUCT: &str = "tidewater";
 /// # Errors
 /// The messages can't be parsed, or the build has failed.
 pub fn as_built(messages: impl BufRead, mut start: impl FnMut(Program)) -> anyhow::Result<()> {
-    let (mut waiting, mut cpu_bound, mut product_is_built) = (vec![], vec![], false);
+    let (mut waiting, mut cpu_bound, mut built) = (vec![], vec![], BTreeSet::new());
     for line in messages.lines() {
         let message: Value = serde_json::from_str(&line?).context("standard input is not what cargo prints as JSON")?;
         anyhow::ensure!(message["success"] != false, "the build has failed");
-        let Some(path) = message["executable"].as_str() else { continue };
-        if message["profile"]["test"] == true {
-            for program in Program::runs(&message, path).with_context(|| format!("cargo's message about {path}"))? {
-                if program.lane == Lane::CpuBound { &mut cpu_bound } else { &mut waiting }.push(program);
+        match (message["profile"]["test"].as_bool(), message["executable"].as_str()) {
+            (Some(true), Some(path)) => {
+                for program in Program::runs(&message, path).with_context(|| format!("cargo's message about {path}"))? {
+                    if program.lane == Lane::CpuBound { &mut cpu_bound } else { &mut waiting }.push(program);
+                }
             }
+            // A program and its package's library may have the same name.
+            (Some(false), path) if path.is_some() || message["target"]["kind"][0] == "cdylib" => {
+                built.extend(message["target"]["name"].as_str().map(str::to_owned));
+            }
+            _ => {}
         }
-        product_is_built |= message["target"]["name"] == PRODUCT && message["profile"]["test"] == false;
-        if product_is_built {
-            waiting.drain(..).for_each(&mut start);
-        }
+        waiting.extract_if(.., |program| program.needs().all(|name| built.contains(name))).for_each(&mut start);
     }
     waiting.into_iter().chain(cpu_bound).for_each(start);
     Ok(())
@@ -82,6 +88,12 @@ impl Program {
         let run =
             |(lane, arguments)| Self { name: name.clone(), lane, path: path.into(), arguments, folder: folder.into() };
         Ok(lanes::runs(&name).into_iter().map(run).collect())
+    }
+
+    /// Returns the names of what must be built before it starts.
+    fn needs(&self) -> impl Iterator<Item = &'static str> {
+        let own = NEEDED.into_iter().filter(|(package, _)| self.folder.ends_with(package));
+        own.map(|(_, name)| name).chain([PRODUCT])
     }
 
     /// Runs the program, and calls `on_line` for each line of its output.

@@ -80,7 +80,8 @@ fn waiting_programs_start_during_the_build_and_a_failed_build_fails_the_run() {
     let mut build = child.stdin.take().expect("piped");
     let mut print = |message: &str| writeln!(build, "{message}").expect("written");
     print(&program(dir.path(), "engine", "all", "touch ../computed"));
-    print(&program(dir.path(), "tests", "processes", "touch ../waited"));
+    print(&program(dir.path(), "agent", "kubernetes", "touch ../unguarded"));
+    print(&program(dir.path(), "testbed", "kubernetes", "touch ../waited"));
     let product = json!({"target": {"name": "tidewater"}, "profile": {"test": false}, "executable": "/tidewater"});
     print(&product.to_string());
     let began = std::time::Instant::now();
@@ -89,6 +90,7 @@ fn waiting_programs_start_during_the_build_and_a_failed_build_fails_the_run() {
         std::thread::sleep(std::time::Duration::from_millis(10));
     }
     assert!(!dir.path().join("computed").exists(), "the build needs the CPU");
+    assert!(!dir.path().join("unguarded").exists(), "the agent's tests need its guard");
     print(&json!({"reason": "build-finished", "success": false}).to_string());
     drop(build);
     assert!(!child.wait().expect("ended").success());

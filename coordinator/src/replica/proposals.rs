@@ -244,13 +244,16 @@ impl Replica {
     }
 
     /// Rejects a command that some replica does not support, or that exceeds the storage limits.
-    fn check(&mut self, command: &Command, level: u16) -> Result<(), Refusal> {
-        let result =
-            self.check_level(command, level).and_then(|()| self.settings.storage_limits.check(&self.state, command));
-        if let Err(refusal) = &result {
-            self.report_events(rejection(command, refusal));
+    fn check(&mut self, command: &Command, level: u16) -> Result<(), ProposeError> {
+        match self.check_level(command, level).and_then(|()| self.settings.storage_limits.check(&self.state, command)) {
+            Ok(()) => Ok(()),
+            // This replica is still catching up, so it does not know the level in force.
+            Err(Refusal::NeedsLevel { .. }) if self.state.term != self.status.term => Err(ProposeError::Lost),
+            Err(refusal) => {
+                self.report_events(rejection(command, &refusal));
+                Err(refusal.into())
+            }
         }
-        result
     }
 
     /// Forgets a committed proposal: it can no longer be dropped.

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coordinator::handle::ProposeError;
-use engine::commands::{Binding, Command, Cordoning, Expect, Outcome, Refusal};
+use engine::commands::{Binding, Command, Cordoning, Edit, Expect, Outcome, Refusal};
 use protocol::ids::{AttemptId, ClusterName, GroupName, Namespace, PoolName, Uid, WorkloadKey, WorkloadName};
 use protocol::pool::{Lending, PoolSpec, QueueOrder, Quota, Quotas, Resource, WithinPool};
 use protocol::resources::{Cpu, Gpus, Memory, Span};
@@ -59,6 +59,8 @@ pub(crate) enum ClientAction {
     },
     /// An operator, not a client, finishes an upgrade, or uses a new feature.
     Upgrade(Box<Command>),
+    /// Changes a workload.
+    Edit(Box<Edit>),
     /// Creates or changes a pool.
     Set(usize),
     /// Not a client's action: a deposed leader proposes a placement that it had planned.
@@ -278,6 +280,7 @@ impl Clients {
                 Some(Command::RemoveCluster { cluster: cluster.clone(), reason, lost_for_good: *lost_for_good })
             }
             ClientAction::Upgrade(command) => Some(Command::clone(command)),
+            ClientAction::Edit(edit) => Some(Command::Edit(edit.clone())),
             ClientAction::Late(binding) => Some(Command::Bind(binding.clone())),
             ClientAction::Set(place) => {
                 let PoolSetting { name, spec } = &self.settings[*place];
@@ -413,6 +416,7 @@ impl Simulation {
                 Fact::LateBinding { planned_in: binding.term, taken: true }
             }
             (ClientAction::Forget(_), Outcome::Ended { .. })
+            | (ClientAction::Edit(_), Outcome::Set { .. })
             | (ClientAction::Cordon { .. } | ClientAction::Remove { .. } | ClientAction::Upgrade(_), Outcome::Done) => {
                 return;
             }
@@ -430,6 +434,8 @@ impl Simulation {
             (ClientAction::Cordon { .. }, Refusal::ClusterRemoved { .. })
             | (ClientAction::Remove { .. }, Refusal::ClusterStays { .. }) => {}
             (ClientAction::Upgrade(_), Refusal::LevelStays { .. } | Refusal::NeedsLevel { .. }) => {}
+            // The workload has changed since it was read, or it runs and can't leave its pool.
+            (ClientAction::Edit(_), Refusal::Pool(_) | Refusal::Invalid(_) | Refusal::NoWorkload { .. }) => {}
             // The cluster was removed and allowed again, but hasn't joined yet.
             (ClientAction::Cordon { .. } | ClientAction::Remove { .. }, Refusal::UnknownCluster { .. }) => {}
             (ClientAction::Late(binding), _) => {

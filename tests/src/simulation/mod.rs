@@ -12,6 +12,7 @@ mod clients;
 mod clock;
 mod crashes;
 mod disk;
+mod edits;
 mod facts;
 mod faults;
 mod federation;

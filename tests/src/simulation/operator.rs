@@ -70,6 +70,7 @@ impl Simulation {
         self.operator_cordons(replica);
         self.operator_upgrades(replica);
         self.operator_cancels_too_large(replica);
+        self.users_edit(replica);
     }
 
     /// Cordons, drains, removes or uncordons a cluster, one action at a time.

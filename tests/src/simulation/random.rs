@@ -53,6 +53,7 @@ pub(crate) struct Dice {
     pub operator: Random,
     pub upgrades: Random,
     pub calm: Random,
+    pub edits: Random,
 }
 
 impl Dice {
@@ -68,6 +69,7 @@ impl Dice {
             operator: stream(7),
             upgrades: stream(8),
             calm: stream(9),
+            edits: stream(10),
         }
     }
 }

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use agent::cluster::Assignment;
+use engine::commands::{Command, EditableFields};
 use engine::state::pools::DEFAULT;
 use protocol::control::LaunchOrder;
 use protocol::ids::Uid;
@@ -16,11 +17,13 @@ use crate::simulation::facts::{Attempt, Fact};
 pub(crate) struct Gangs {
     layout: Layout,
     asked: BTreeMap<Uid, WorkloadSpec>,
+    /// The edits of each workload that are in the log.
+    edits: BTreeMap<Uid, Vec<EditableFields>>,
 }
 
 impl Gangs {
     pub fn new(layout: &Layout) -> Self {
-        Self { layout: layout.clone(), asked: BTreeMap::new() }
+        Self { layout: layout.clone(), asked: BTreeMap::new(), edits: BTreeMap::new() }
     }
 
     fn check(&self, cluster: usize, order: &LaunchOrder, assignment: &Assignment, starts: bool) -> Result<(), String> {
@@ -29,8 +32,12 @@ impl Gangs {
         };
         // The order names the workload's pool. If the client named none, it is the default pool,
         // since there are no ownership rules here.
-        let pool = spec.pool.clone().or_else(|| Some(DEFAULT.clone().into()));
-        if order.spec != (WorkloadSpec { pool, ..spec.clone() }) {
+        let is_ordered = |fields: &EditableFields| {
+            let pool = fields.pool.clone().or_else(|| Some(DEFAULT.clone().into()));
+            order.spec == WorkloadSpec { pool, priority: fields.priority, ..spec.clone() }
+        };
+        let edits = self.edits.get(&order.attempt.workload).into_iter().flatten();
+        if !edits.chain([&EditableFields::of(spec)]).any(is_ordered) {
             return Err("it is not what was submitted".into());
         }
         let head = spec.ray.iter().map(|_| ("head", 1, 1, 0, &[][..]));
@@ -76,6 +83,10 @@ impl Invariant for Gangs {
         match fact {
             Fact::Submitting { uid, spec, .. } => {
                 self.asked.insert(*uid, (*spec).clone());
+                Ok(())
+            }
+            Fact::Entry { command: Command::Edit(edit), .. } => {
+                self.edits.entry(edit.uid).or_default().extend(edit.fields.clone());
                 Ok(())
             }
             Fact::Taken { cluster, order, assignment } => self

@@ -7,6 +7,7 @@ use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +19,8 @@ const FILE_BYTES: u64 = 32 << 20;
 const FILES: usize = 16;
 /// The most requests whose lines wait for the disk.
 const BACKLOG: usize = 65_536;
+/// The time in which lines are collected for one write. Waking the thread for each would cost more than writing it.
+const BATCH: Duration = Duration::from_millis(5);
 
 /// A line of the log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -109,7 +112,7 @@ impl AuditLog {
         let is_recent = |file: &File| {
             let changed = file.metadata().and_then(|metadata| metadata.modified());
             changed.map_or(true, |at| {
-                humantime::format_rfc3339_millis(at + std::time::Duration::from_secs(1)).to_string() >= query.since
+                humantime::format_rfc3339_millis(at + Duration::from_secs(1)).to_string() >= query.since
             })
         };
         let files: Vec<File> =
@@ -140,8 +143,9 @@ fn current(folder: &Path) -> io::Result<File> {
 
 fn write_all(folder: &Path, file_bytes: u64, jobs: &Receiver<Job>) {
     while let Ok(first) = jobs.recv() {
+        std::thread::sleep(BATCH);
         let (mut lines, mut waiting) = (String::new(), vec![]);
-        for job in std::iter::once(first).chain(jobs.try_iter().take(1_000)) {
+        for job in std::iter::once(first).chain(jobs.try_iter().take(BACKLOG)) {
             match job {
                 Job::Write(events) => {
                     lines.extend(events.iter().flat_map(serde_json::to_string).map(|line| line + "\n"))

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, TrySendError, sync_channel};
+use std::time::Duration;
 
 use protocol::control::{AttemptState, StopCause};
 use protocol::ids::ReplicaId;
@@ -15,6 +16,8 @@ use crate::replica::{EventListener, FleetEvent};
 
 /// The number of events that can wait to be logged.
 const MAX_WAITING: usize = 16 * crate::planner::MAX_BINDINGS;
+/// The time in which events are collected. Waking this thread for each would slow down the core's.
+const BATCH: Duration = Duration::from_millis(2);
 /// The number of characters of a text that are logged.
 const MAX_TEXT: usize = 300;
 
@@ -36,8 +39,9 @@ pub fn start(id: ReplicaId) -> std::io::Result<EventListener> {
 }
 
 fn log_all(events: &Receiver<FleetEvent>, dropped: &AtomicU64) {
-    for event in events {
-        log(event);
+    for first in events {
+        std::thread::sleep(BATCH);
+        std::iter::once(first).chain(events.try_iter().take(MAX_WAITING)).for_each(log);
         let dropped = dropped.swap(0, Ordering::Relaxed);
         if dropped > 0 {
             tracing::warn!(dropped, "events are missing here: the log is written too slowly");

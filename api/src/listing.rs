@@ -6,17 +6,18 @@
 use axum::Json;
 use axum::extract::{Path, Query};
 use axum::response::{IntoResponse, Response};
-use protocol::api::{List, WorkloadObject};
+use protocol::api::{API_VERSION, List, WorkloadObject};
 use protocol::ids::{LogIndex, Namespace, WorkloadKey};
 use tokio::task::JoinHandle;
 
 use super::Api;
 use super::archive::FoundWorkload;
 use super::errors::ApiError;
+use super::kubernetes::Format;
 use super::objects::WorkloadCopy;
 use super::paging::{Page, Remainder};
 use super::params::Params;
-use super::watch::{self, PlainEvents, WatchStart, WorkloadFilter};
+use super::watch::{self, WatchStart, WholeWorkloads, WorkloadFilter};
 use super::workloads::parse_key;
 use coordinator::handle::Consistency;
 
@@ -52,7 +53,7 @@ async fn list_or_watch(api: Api, namespace: Option<Namespace>, params: Params) -
                 .into(),
         ));
     }
-    let timeout = params.timeout()?;
+    let (timeout, format) = (params.timeout()?, Format::plain(API_VERSION, "Workload"));
     // As in Kubernetes, a watch without a version, or from version 0, begins with the current
     // objects.
     let start = match params.parsed::<u64>("resourceVersion")?.filter(|v| *v > 0) {
@@ -60,11 +61,11 @@ async fn list_or_watch(api: Api, namespace: Option<Namespace>, params: Params) -
         None => {
             let (copies, version) = read_all(&api, filter.clone(), consistency).await?;
             let mut lines: String = copies.iter().map(|s| watch::line("ADDED", &s.object()).to_string()).collect();
-            lines.push_str(&watch::bookmark(version));
+            lines.push_str(&format.bookmark(version));
             WatchStart::With(lines, version)
         }
     };
-    watch::respond(api, filter, start, timeout, Box::new(PlainEvents)).await
+    watch::respond(api, filter, start, timeout, Box::new(WholeWorkloads(format))).await
 }
 
 const KIND: &str = "WorkloadList";

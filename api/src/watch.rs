@@ -11,7 +11,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use engine::state::{State, WorkloadRecord, WorkloadRecords};
 use futures_util::stream;
-use protocol::api::{API_VERSION, WatchEvent};
+use protocol::api::WatchEvent;
 use protocol::ids::{LogIndex, Namespace, WorkloadKey, WorkloadName};
 use serde::Serialize;
 use tokio::sync::watch;
@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use super::Api;
 use super::errors::ApiError;
+use super::kubernetes::Format;
 use super::ring::{Expired, WorkloadEvent};
 use super::sign_in::Session;
 use coordinator::handle::Consistency;
@@ -83,16 +84,16 @@ pub trait EventWriter: Send {
     fn bookmark(&self, version: LogIndex) -> String;
 }
 
-/// Writes whole workloads, and bookmarks.
-pub struct PlainEvents;
+/// Writes each workload as it is. All such watches share the text of an event.
+pub(crate) struct WholeWorkloads(pub Format);
 
-impl EventWriter for PlainEvents {
+impl EventWriter for WholeWorkloads {
     fn write(&mut self, api: &Api, event: &WorkloadEvent, since: LogIndex, lines: &mut String) {
         lines.push_str(event.line_for(api, since).as_deref().unwrap_or_default());
     }
 
     fn bookmark(&self, version: LogIndex) -> String {
-        bookmark(version).to_string()
+        self.0.bookmark(version)
     }
 }
 
@@ -107,19 +108,6 @@ pub fn line<T: Serialize>(kind: &str, object: &T) -> Arc<str> {
         .expect("the API's objects have text keys only, so they serialise");
     text.push('\n');
     text.into()
-}
-
-/// Returns a bookmark: all changes up to this version were sent. It has no name and no
-/// specification.
-pub fn bookmark(version: LogIndex) -> Arc<str> {
-    line(
-        "BOOKMARK",
-        &serde_json::json!({
-            "apiVersion": API_VERSION,
-            "kind": "Workload",
-            "metadata": {"resourceVersion": version.to_string()},
-        }),
-    )
 }
 
 fn expired(since: LogIndex, e: Expired) -> ApiError {

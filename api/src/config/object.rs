@@ -141,7 +141,7 @@ pub struct Stored<'a, T: ConfigObject> {
     pub(super) version: LogIndex,
 }
 
-/// What a request needs to read configuration objects on another thread.
+/// The parts of a request that are needed to read configuration objects on another thread.
 #[derive(Clone)]
 pub struct ConfigReader {
     cache: Arc<PoolSummaries>,

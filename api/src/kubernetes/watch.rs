@@ -11,7 +11,6 @@ use serde_json::{Value, json};
 
 use super::call::Call;
 use super::configuration::ConfigStore;
-use super::format::Format;
 use super::kinds::Store;
 use super::object::{name_of, version_of};
 use super::read::{Lister, selected};
@@ -25,7 +24,7 @@ use crate::errors::ApiError;
 use crate::listing::read_all;
 use crate::objects::WorkloadCopy;
 use crate::ring::WorkloadEvent;
-use crate::watch::{self, EventWriter, WatchStart};
+use crate::watch::{self, EventWriter, WatchStart, WholeWorkloads};
 
 /// The beginning of a watch.
 #[derive(Clone, Copy)]
@@ -153,26 +152,13 @@ async fn of_workloads(call: &Call, lister: Lister, start: Start) -> Result<Respo
     watch::respond(api, filter, start, timeout, writer).await
 }
 
-/// Writes each workload as it is. All such watches share the text of an event.
-struct WholeWorkloads(Format);
-
-impl EventWriter for WholeWorkloads {
-    fn write(&mut self, api: &Api, event: &WorkloadEvent, since: LogIndex, lines: &mut String) {
-        watch::PlainEvents.write(api, event, since, lines);
-    }
-
-    fn bookmark(&self, version: LogIndex) -> String {
-        self.0.bookmark(version)
-    }
-}
-
 /// Fingerprints of objects by their names.
 type Fingerprints = BTreeMap<String, u64>;
 
 /// Writes the differences between a workload's selected objects and those that the client has.
 struct Differences {
     lister: Lister,
-    /// What the client has of each workload, if anything.
+    /// The objects that the client has of each workload, if any.
     sent: HashMap<Uid, Fingerprints>,
     /// The version from which `sent` was filled. A watch that continues has older objects of some workloads.
     listed_at: LogIndex,

@@ -14,7 +14,7 @@ use super::document::parse_json;
 use super::format::json_response;
 use super::kinds::Store;
 use super::object::{metadata_text, name_of, version_of};
-use super::reviews::from_protobuf;
+use super::protobuf::from_protobuf;
 use super::{read, workloads};
 use crate::body::RequestBody;
 use crate::dry_run::DryRun;

@@ -16,6 +16,7 @@ mod logs;
 mod object;
 mod openapi;
 mod patch;
+mod protobuf;
 mod read;
 mod reviews;
 mod selector;

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::document::parse_json;
 use super::format::json_response;
 use super::kinds::{KINDS, root};
+use super::protobuf::from_protobuf;
 use crate::Api;
 use crate::body::RequestBody;
 use crate::errors::ApiError;
@@ -34,17 +35,6 @@ pub fn routes(routes: Routes) -> Routes {
         .on(&access, ("review", "permissions"), Needs::SignIn, review_access)
         .on(&rules, ("review", "permissions"), Needs::SignIn, review_rules)
         .on(&user, ("review", "sessions"), Needs::SignIn, review_user)
-}
-
-/// Decodes a body in Kubernetes' protobuf envelope. Returns `None` for other bodies.
-pub fn from_protobuf<T: Message + Default>(body: &[u8]) -> Option<Result<T, ApiError>> {
-    #[derive(Message)]
-    struct Envelope {
-        #[prost(bytes, tag = 2)]
-        raw: Vec<u8>,
-    }
-    let decoded = Envelope::decode(body.strip_prefix(b"k8s\0")?).and_then(|envelope| T::decode(&*envelope.raw));
-    Some(decoded.map_err(|error| ApiError::Malformed(format!("protobuf: {error}"))))
 }
 
 #[derive(Message, Deserialize)]

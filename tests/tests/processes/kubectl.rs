@@ -79,6 +79,8 @@ pub fn daily_work(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     ann.line("describe job native", 0)?.prints("Waiting")?;
     ann.line("get rayjob native", 1)?.says("not found")?;
     ann.line("delete job native", 0)?;
+    ann.line("create job typed --image busybox -- echo hi", 0)?;
+    ann.line("get job typed -o jsonpath={..containers[0].command}", 0)?.prints(r#"["echo","hi"]"#)?;
 
     root.line("label cluster eu-west-1 tier=gold", 0)?;
     ann.line("get clusters -l tier", 0)?.prints("eu-west-1")?;

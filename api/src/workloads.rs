@@ -208,13 +208,12 @@ fn submitted(view: &View<'_>, reasons: &Reasons, key: &WorkloadKey, uid: Uid) ->
 pub(super) fn warning_headers(warnings: &[String]) -> HeaderMap {
     let mut headers = HeaderMap::new();
     for warning in warnings {
-        let plain: String = warning
-            .chars()
-            .take(MAX_WARNING_LENGTH)
-            .map(|c| if c.is_ascii_graphic() || c == ' ' { c } else { '?' })
-            .flat_map(|c| matches!(c, '"' | '\\').then_some('\\').into_iter().chain([c]))
-            .collect();
-        if let Ok(value) = HeaderValue::from_str(&format!("299 - \"{plain}\"")) {
+        let mut text = String::with_capacity(warning.len().min(MAX_WARNING_LENGTH) + 16) + "299 - \"";
+        for c in warning.chars().take(MAX_WARNING_LENGTH) {
+            text.extend(matches!(c, '"' | '\\').then_some('\\'));
+            text.push(if c.is_ascii_graphic() || c == ' ' { c } else { '?' });
+        }
+        if let Ok(value) = HeaderValue::try_from(text + "\"") {
             headers.append(HeaderName::from_static("warning"), value);
         }
     }
@@ -295,7 +294,7 @@ pub async fn submit<T: Send + 'static>(
 ) -> Result<T, ApiError> {
     if dry_run.is_on() {
         api.note_dry_run();
-        return DryRun::apply(api, api.as_user(command.clone()), look).await.map_err(|e| e.about(command));
+        return Box::pin(DryRun::apply(api, api.as_user(command.clone()), look)).await.map_err(|e| e.about(command));
     }
     let limit = api.settings().timeout;
     let deadline = Instant::now() + limit;

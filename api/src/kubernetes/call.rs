@@ -38,7 +38,8 @@ impl Call {
         let name = in_path("name").or(in_path("namespace").filter(|_| !kind.is_namespaced())).unwrap_or_default();
         let Query(params) =
             Query::<Params>::try_from_uri(&parts.uri).map_err(|e| ApiError::Malformed(e.body_text()))?;
-        let (headers, name) = (parts.headers.clone(), name.to_owned());
+        let name = name.to_owned();
+        let headers = std::mem::take(&mut parts.headers);
         let format = Format::negotiate(kind, text(&headers, header::ACCEPT), &params)?;
         let dry_run = DryRun::read(params.given("dryRun"))?;
         let Ok(body) = RequestBody::from_request(Request::from_parts(parts, body), &api).await;

@@ -203,18 +203,21 @@ fn remove(value: &mut Value, path: &[String]) {
 }
 
 fn leaves(object: &Value) -> FieldSet {
-    fn add(value: &Value, path: FieldPath, all: &mut FieldSet) {
-        match value.as_object().filter(|fields| !fields.is_empty()) {
-            Some(fields) => fields
-                .iter()
-                .for_each(|(name, field)| add(field, [&path[..], std::slice::from_ref(name)].concat(), all)),
-            None => drop(all.insert(path)),
+    fn add<'a>(value: &'a Value, path: &mut Vec<&'a str>, all: &mut FieldSet) {
+        let Some(fields) = value.as_object().filter(|fields| !fields.is_empty()) else {
+            all.insert(path.iter().copied().map(str::to_owned).collect());
+            return;
+        };
+        for (name, field) in fields {
+            path.push(name);
+            add(field, path, all);
+            path.pop();
         }
     }
     let mut all = FieldSet::new();
     for root in MANAGED {
         if let Some(value) = at(object, root).filter(|value| !value.as_object().is_some_and(Map::is_empty)) {
-            add(value, root.iter().map(|field| (*field).to_owned()).collect(), &mut all);
+            add(value, &mut root.to_vec(), &mut all);
         }
     }
     all
@@ -223,16 +226,30 @@ fn leaves(object: &Value) -> FieldSet {
 /// The format `FieldsV1`: a tree whose keys are `f:NAME`.
 mod fields_v1 {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
-    use serde_json::{Value, json};
+    use serde_json::Value;
 
     use super::{FieldPath, FieldSet};
 
-    pub fn serialize<S: Serializer>(fields: &FieldSet, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut tree = json!({});
-        for path in fields {
-            *path.iter().fold(&mut tree, |node, field| &mut node[format!("f:{field}")]) = json!({});
+    /// Sorted paths that begin with the same `depth` names.
+    struct Subtree<'a> {
+        paths: &'a [&'a FieldPath],
+        depth: usize,
+    }
+
+    impl Serialize for Subtree<'_> {
+        fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+            let depth = self.depth;
+            let children = self.paths.chunk_by(|one, other| one.get(depth) == other.get(depth));
+            serializer.collect_map(
+                children.filter_map(|paths| {
+                    Some((["f:", paths[0].get(depth)?].concat(), Subtree { paths, depth: depth + 1 }))
+                }),
+            )
         }
-        tree.serialize(serializer)
+    }
+
+    pub fn serialize<S: Serializer>(fields: &FieldSet, serializer: S) -> Result<S::Ok, S::Error> {
+        Subtree { paths: &Vec::from_iter(fields), depth: 0 }.serialize(serializer)
     }
 
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<FieldSet, D::Error> {

@@ -97,9 +97,9 @@ impl Format {
     /// Returns an object as an item of a list.
     pub(super) fn item(self, object: &Value) -> String {
         match self.shape {
-            Shape::Whole => object.to_string(),
-            Shape::Metadata => only_metadata(object).to_string(),
-            Shape::Table(columns, included) => row(columns, included, object).to_string(),
+            Shape::Whole => to_text(object),
+            Shape::Metadata => to_text(&only_metadata(object)),
+            Shape::Table(columns, included) => to_text(&row(columns, included, object)),
         }
     }
 

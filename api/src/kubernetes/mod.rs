@@ -54,16 +54,17 @@ impl KindRoute {
 
     async fn handle(self, api: Api, request: Request) -> Result<Response, ApiError> {
         let (call, body) = Call::new(self.kind, api, request).await?;
+        // Creations are the most frequent, and their future would be as large as the largest of the others.
         match self.verb {
-            Verb::Get | Verb::GetStatus => read::get(&call).await,
-            Verb::List | Verb::ListAll if call.params.switch("watch")? => watch::respond(call).await,
-            Verb::List | Verb::ListAll => read::list(&call).await,
+            Verb::Get | Verb::GetStatus => Box::pin(read::get(&call)).await,
+            Verb::List | Verb::ListAll if call.params.switch("watch")? => Box::pin(watch::respond(call)).await,
+            Verb::List | Verb::ListAll => Box::pin(read::list(&call)).await,
             Verb::Create => write::create(&call, &body).await,
-            Verb::Update => write::update(&call, &body).await,
-            Verb::Patch => write::patch(&call, &body).await,
-            Verb::Delete => delete::one(call, &body).await,
-            Verb::DeleteCollection => delete::collection(call, &body).await,
-            Verb::GetLog => logs::get(&call).await,
+            Verb::Update => Box::pin(write::update(&call, &body)).await,
+            Verb::Patch => Box::pin(write::patch(&call, &body)).await,
+            Verb::Delete => Box::pin(delete::one(call, &body)).await,
+            Verb::DeleteCollection => Box::pin(delete::collection(call, &body)).await,
+            Verb::GetLog => Box::pin(logs::get(&call)).await,
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Reads and changes the objects that are made from workloads.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use engine::commands::{Command, Edit, EditableFields, Outcome};
@@ -10,9 +11,10 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::call::Call;
-use super::object::{name_of, to_json, version_of};
+use super::format::Format;
+use super::object::{name_of, to_json, to_text, version_of};
 use super::selector::Selector;
-use super::views::{Projection, job_selector};
+use super::views::{Projection, job_selector, workload_object};
 use crate::archive::FoundWorkload;
 use crate::errors::ApiError;
 use crate::objects::WorkloadCopy;
@@ -43,13 +45,36 @@ fn object(call: &Call, projection: Projection, copy: &WorkloadCopy, name: &str) 
     projection.objects(call.kind, copy, &Selector::default()).into_iter().find(|object| name_of(object) == name)
 }
 
+/// An object as it was stored.
+pub enum Stored {
+    Json(Value),
+    /// A workload, which becomes text without a JSON tree in between.
+    Workload(WorkloadCopy),
+}
+
+impl Stored {
+    pub fn into_json(self) -> Value {
+        match self {
+            Self::Json(object) => object,
+            Self::Workload(copy) => to_json(&workload_object(&copy, None)),
+        }
+    }
+
+    pub fn into_text(self, format: Format) -> String {
+        match self {
+            Self::Workload(copy) if format.is_whole() => to_text(&workload_object(&copy, None)),
+            other => format.single(&other.into_json()),
+        }
+    }
+}
+
 /// Submits an object. Returns it with warnings.
 pub async fn create(
     call: &Call,
     projection: Projection,
     new: &Value,
     client: ClientMetadata,
-) -> Result<(Value, Vec<String>), ApiError> {
+) -> Result<(Stored, Vec<String>), ApiError> {
     let (name, workload) = (name_of(new), workload(call, projection, new)?);
     let key = key(call, name).ok_or_else(|| call.kind.not_found(name))?;
     let created = create_one(&call.api, workload.into(), key.namespace, Some(client), call.dry_run).await;
@@ -66,12 +91,13 @@ async fn stored(
     projection: Projection,
     name: &str,
     copy: Option<WorkloadCopy>,
-) -> Result<Value, ApiError> {
+) -> Result<Stored, ApiError> {
     let found = match copy {
+        Some(copy) if projection == Projection::Workload => return Ok(Stored::Workload(copy)),
         Some(copy) => object(call, projection, &copy, name),
-        None => get(call, projection, name).await?.map(|(object, _)| object),
+        None => Box::pin(get(call, projection, name)).await?.map(|(object, _)| object),
     };
-    found.ok_or_else(|| call.kind.not_found(name))
+    found.map(Stored::Json).ok_or_else(|| call.kind.not_found(name))
 }
 
 /// Changes a workload whose object is `current`.
@@ -81,7 +107,7 @@ pub async fn update(
     (current, copy): (&Value, &WorkloadCopy),
     new: &Value,
     mut client: ClientMetadata,
-) -> Result<Value, ApiError> {
+) -> Result<Stored, ApiError> {
     let (name, workload) = (name_of(current), &copy.workload);
     let fields = changed_fields(call, projection, current, new, EditableFields::of(&workload.spec))?;
     // The object of the other kind keeps its text, unless that has these fields.
@@ -92,7 +118,7 @@ pub async fn update(
         (client.written_kind, client.written_spec) = (before.written_kind.clone(), before.written_spec.clone());
     }
     if fields.is_none() && workload.metadata.as_deref() == Some(&client) {
-        return Ok(current.clone());
+        return Ok(Stored::Json(current.clone()));
     }
     let (key, reasons) = (workload.key.clone(), call.dry_run.cache(call.api.reasons()));
     let edit =
@@ -161,16 +187,16 @@ fn comparable(object: &Value) -> Value {
             _ => {}
         }
     }
-    let mut spec = own_spec(object);
+    let mut spec = own_spec(object).into_owned();
     prune(&mut spec);
     spec
 }
 
 /// Returns an object's specification without the selector that Jobs are shown with.
-pub fn own_spec(object: &Value) -> Value {
-    let mut spec = object["spec"].clone();
-    if let Some(fields) = spec.as_object_mut().filter(|_| object["spec"]["selector"] == job_selector(name_of(object))) {
-        fields.remove("selector");
+pub fn own_spec(object: &Value) -> Cow<'_, Value> {
+    let mut spec = Cow::Borrowed(&object["spec"]);
+    if spec.get("selector").is_some_and(|selector| *selector == job_selector(name_of(object))) {
+        spec.to_mut().as_object_mut().and_then(|fields| fields.remove("selector"));
     }
     spec
 }

@@ -21,7 +21,7 @@ use super::object::{metadata_text, name_of, to_text, version_of};
 use super::patch::{Patch, remove_nulls};
 use super::read::{Found, existing, find};
 use super::views::Projection;
-use super::workloads;
+use super::workloads::{self, Stored};
 use crate::body::{MAX_BODY, RequestBody};
 use crate::errors::ApiError;
 use crate::workloads::warning_headers;
@@ -33,13 +33,13 @@ const MODIFIED: &str = "the object has been modified; please apply your changes 
 /// An object that was written.
 struct Written {
     code: StatusCode,
-    object: Value,
+    object: Stored,
     warnings: Vec<String>,
 }
 
 impl Written {
     fn response(self, call: &Call) -> Response {
-        (warning_headers(&self.warnings), json_response(self.code, call.format.single(&self.object))).into_response()
+        (warning_headers(&self.warnings), json_response(self.code, self.object.into_text(call.format))).into_response()
     }
 }
 
@@ -47,7 +47,7 @@ pub async fn create(call: &Call, body: &RequestBody) -> Result<Response, ApiErro
     let mut object = Value::from(parse_object(call, body)?);
     if !name_of(&object).is_empty() {
         // The engine takes the repeated creation of an identical configuration object for a success.
-        if !call.kind.is_namespaced() && find(call, name_of(&object)).await?.is_some() {
+        if !call.kind.is_namespaced() && Box::pin(find(call, name_of(&object))).await?.is_some() {
             return Err(call.kind.exists(name_of(&object)));
         }
         return Ok(write(call, None, object, None).await?.response(call));
@@ -141,9 +141,11 @@ async fn write(
     let before = current.map_or(&Value::Null, |(object, _)| object);
     let (client, mut warnings) = prepare(call, before, &mut new, applied)?;
     let stored = match (call.kind.store, current) {
-        (Store::Configuration(store), _) => store.put(call, current.map(|(object, _)| object), &new, client).await,
+        (Store::Configuration(store), _) => {
+            Box::pin(store.put(call, current.map(|(object, _)| object), &new, client)).await.map(Stored::Json)
+        }
         (Store::Workloads(projection), Some((_, Some(copy)))) => {
-            workloads::update(call, projection, (before, copy), &new, client).await
+            Box::pin(workloads::update(call, projection, (before, copy), &new, client)).await
         }
         (Store::Workloads(projection), _) => {
             workloads::create(call, projection, &new, client).await.map(|(object, more)| {
@@ -156,17 +158,19 @@ async fn write(
         // Flux creates nothing until all its dry runs have passed, so it could never add a pool with its first user.
         Err(error) if call.dry_run.is_on() && lacks_only_its_pool(call, &new, &error).await? => {
             warnings.push(format!("{error}; this fails unless that pool is created first"));
-            new
+            Stored::Json(new)
         }
         stored => stored?,
     };
     // `kubectl diff` and Flux compare a dry run's result with the object, so only the change may differ.
     if call.dry_run.is_on() {
-        object["metadata"]["resourceVersion"] = before["metadata"]["resourceVersion"].clone();
+        let mut shown = object.into_json();
+        shown["metadata"]["resourceVersion"] = before["metadata"]["resourceVersion"].clone();
         if current.is_some() {
-            object["status"] = before["status"].clone();
+            shown["status"] = before["status"].clone();
         }
-        remove_nulls(&mut object);
+        remove_nulls(&mut shown);
+        object = Stored::Json(shown);
     }
     Ok(Written { code: if current.is_some() { StatusCode::OK } else { StatusCode::CREATED }, object, warnings })
 }
@@ -229,7 +233,7 @@ fn prepare(
         } else {
             to_text(&sent.owner_references)
         },
-        written_spec: workloads::own_spec(new).to_string(),
+        written_spec: to_text(&workloads::own_spec(new)),
         written_kind: kind.name.to_owned(),
     };
     if client.written_spec.len() > MAX_BODY {

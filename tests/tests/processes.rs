@@ -12,6 +12,7 @@ mod processes {
     pub mod bad_starts;
     pub mod balancer;
     pub mod certificates;
+    pub mod clients;
     pub mod commands;
     pub mod conformance;
     pub mod cordons;
@@ -65,10 +66,10 @@ use std::process::ExitCode;
 use libtest_mimic::{Arguments, Completion, Failed, Trial};
 use processes::environment::TestEnvironment;
 use processes::{
-    attempts, backup, bad_starts, certificates, commands, conformance, cordons, crashes, cut, damage, dashboard, demo,
-    dev, exhausted, failover, flux, grace, histories, hub, install, issuers, kubectl, kubernetes, large, leadership,
-    ledger, manifests, nodes, operators, paths, pauses, program, readme, real_node, rights, shares, sign_in, tokens,
-    upgrades, users,
+    attempts, backup, bad_starts, certificates, clients, commands, conformance, cordons, crashes, cut, damage,
+    dashboard, demo, dev, exhausted, failover, flux, grace, histories, hub, install, issuers, kubectl, kubernetes,
+    large, leadership, ledger, manifests, nodes, operators, paths, pauses, program, readme, real_node, rights, shares,
+    sign_in, tokens, upgrades, users,
 };
 use testbed::images::program::PackError;
 use testbed::{BuildError, ImageError, MissingPrerequisite};
@@ -168,6 +169,7 @@ const BEFORE_RELEASE: &[(&str, Test)] = &[
     ("operators::decide_how_jobs_end", operators::decide_ends),
     ("manifests::with_missing_objects_try_the_next_cluster", manifests::missing_objects),
     ("issuers::of_others_sign_in_people_and_service_accounts", issuers::of_others),
+    ("clients::informers_and_watchers_follow_all_changes", clients::follow_changes),
     ("flux::syncs_workloads_and_pools_and_finds_them_healthy", flux::syncs),
     ("grace::ray_and_spark_save_as_processes", grace::of_frameworks),
     ("grace::jobs_save_in_pods", grace::in_pods),

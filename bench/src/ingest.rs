@@ -33,6 +33,7 @@ const MEASURE: Duration = Duration::from_secs(2);
 /// The generated readings of some nodes.
 pub struct Readings {
     rng: ChaCha8Rng,
+    sku: Sku,
     readings: Vec<[(u8, u64); GPUS as usize]>,
     sequences: Vec<u64>,
 }
@@ -49,7 +50,7 @@ impl Readings {
         let readings = (0..nodes)
             .map(|_| std::array::from_fn(|_| (rng.random_range(60..100), rng.random_range(20_000..78_000))))
             .collect();
-        Self { rng, readings, sequences: vec![0; nodes] }
+        Self { rng, sku: Sku::from_driver("NVIDIA H100 80GB HBM3"), readings, sequences: vec![0; nodes] }
     }
 
     /// Returns a node's next frame. All values of all devices change, the memory by up to 512 MiB.
@@ -64,7 +65,7 @@ impl Readings {
             devices.push(DeviceReport {
                 index,
                 uuid: String::new(),
-                sku: Sku::from_driver("NVIDIA H100 80GB HBM3"),
+                sku: self.sku.clone(),
                 mig: Some(false),
                 slices: vec![],
                 activity: Some(Activity { percent: *activity, source: ActivitySource::GpmSm }),

@@ -1,7 +1,11 @@
 //! The Kubernetes API of one coordinator, and kube-apiserver with one etcd member and a CRD. Both get the same
 //! workloads from the same client, over HTTPS, one server after the other. Both sync each write, and log it for
 //! audits. The coordinator's limits for each user are lifted.
+//!
+//! Half of the objects are created by few clients, and half by enough to keep either server busy while its disk
+//! syncs. A server's rate of creations is the higher of the two.
 
+use std::ops::Range;
 use std::path::Path;
 use std::pin::Pin;
 use std::time::{Duration, Instant};
@@ -19,6 +23,8 @@ use crate::federation::Federation;
 use crate::result::{Figures, load_average, round, table};
 
 const CLIENTS: usize = 64;
+const MANY_CLIENTS: usize = 512;
+const FIGURES: [&str; 5] = ["creates", "creates_64", "creates_512", "list", "fanout"];
 const LIMITS: &str =
     "limits: {requestsPerSecond: 1000000, bytesPerSecond: 100Gi, connections: 2000, queuedWorkloads: 1000000}";
 const TIMEOUT: Duration = Duration::from_secs(300);
@@ -44,7 +50,7 @@ pub fn run(quick: bool) -> Result<Figures> {
     let own = runtime.block_on(Box::pin(tidewater(&program, folder.path(), sizes)))?;
     let other = runtime.block_on(Box::pin(api_server(folder.path(), sizes)))?;
     let mut shown = table(&["per second", "Tidewater", "kube-apiserver", "ratio"]);
-    for ((name, own), other) in ["creates", "list", "fanout"].into_iter().zip(own).zip(other) {
+    for ((name, own), other) in FIGURES.into_iter().zip(own).zip(other) {
         let figures = [own.round(), other.round(), round(own / other)];
         shown.add_row([name.to_owned()].into_iter().chain(figures.map(|figure| figure.to_string())));
         let keys = [format!("{name}_per_s"), format!("kube_apiserver_{name}_per_s"), format!("{name}_ratio")];
@@ -53,7 +59,7 @@ pub fn run(quick: bool) -> Result<Figures> {
     Ok(Figures { table: shown, json })
 }
 
-async fn tidewater(program: &Path, folder: &Path, sizes: Sizes) -> Result<[f64; 3]> {
+async fn tidewater(program: &Path, folder: &Path, sizes: Sizes) -> Result<[f64; FIGURES.len()]> {
     let ca = UserCa::open(&folder.join("access"))?;
     ca.write_server(&[])?;
     ca.write_access_file(&format!("[]\n{LIMITS}"))?;
@@ -67,7 +73,7 @@ async fn tidewater(program: &Path, folder: &Path, sizes: Sizes) -> Result<[f64; 
     measure(&testbed::connect(&kubeconfig).await?, sizes).await
 }
 
-async fn api_server(folder: &Path, sizes: Sizes) -> Result<[f64; 3]> {
+async fn api_server(folder: &Path, sizes: Sizes) -> Result<[f64; FIGURES.len()]> {
     let settings = Settings::api_only(folder.join("plane"));
     let binaries = Binaries::provide(&settings.tools(), &|line| eprintln!("{line}"))?;
     let plane = ControlPlane::start(&binaries, settings).await?;
@@ -88,7 +94,7 @@ async fn api_server(folder: &Path, sizes: Sizes) -> Result<[f64; 3]> {
 }
 
 /// Returns created objects, listed objects and delivered events per second.
-async fn measure(client: &Client, sizes: Sizes) -> Result<[f64; 3]> {
+async fn measure(client: &Client, sizes: Sizes) -> Result<[f64; FIGURES.len()]> {
     let per_s = |count: usize, began: Instant| count as f64 / began.elapsed().as_secs_f64();
     let list: Value = client.request(get("watched", "limit=1")?).await?;
     let version = &list["metadata"]["resourceVersion"];
@@ -96,13 +102,17 @@ async fn measure(client: &Client, sizes: Sizes) -> Result<[f64; 3]> {
     let watches: Vec<_> = stream::iter(0..sizes.watchers).map(open).buffered(CLIENTS).try_collect().await?;
     let began = Instant::now();
     let received = try_join_all(watches.into_iter().map(|watch| follow(client, watch, version.clone(), sizes.events)));
-    let both = async { tokio::try_join!(create(client, "watched", sizes.events), received) };
+    let both = async { tokio::try_join!(create(client, "watched", 0..sizes.events, CLIENTS), received) };
     tokio::time::timeout(TIMEOUT, both).await.context("the watchers miss events")??;
     let fanout = per_s(sizes.watchers * sizes.events, began);
 
-    let began = Instant::now();
-    create(client, "default", sizes.objects).await?;
-    let creates = per_s(sizes.objects, began);
+    let half = sizes.objects / 2;
+    let mut creates = [0.0; 2];
+    for (round, clients) in [CLIENTS, MANY_CLIENTS].into_iter().enumerate() {
+        let began = Instant::now();
+        create(client, "default", round * half..(round + 1) * half, clients).await?;
+        creates[round] = per_s(half, began);
+    }
 
     let mut lists = vec![];
     for _ in 0..3 {
@@ -112,7 +122,7 @@ async fn measure(client: &Client, sizes: Sizes) -> Result<[f64; 3]> {
         ensure!(bytes > 500 * sizes.objects, "a list has only {bytes} bytes");
     }
     lists.sort_by(f64::total_cmp);
-    Ok([creates, lists[1], fanout])
+    Ok([creates[0].max(creates[1]), creates[0], creates[1], lists[1], fanout])
 }
 
 fn request(namespace: &str, query: &str) -> http::request::Builder {
@@ -124,7 +134,7 @@ fn get(namespace: &str, query: &str) -> Result<Request<Vec<u8>>> {
     Ok(request(namespace, query).body(vec![])?)
 }
 
-async fn create(client: &Client, namespace: &str, count: usize) -> Result<()> {
+async fn create(client: &Client, namespace: &str, numbers: Range<usize>, clients: usize) -> Result<()> {
     let create = async |number| {
         let metadata = format!(r#"{{"name":"w{number}","labels":{{"team":"research"}}}}"#);
         let spec = r#"{"batch":{"command":["python","train.py"],"groups":[{"cpu":8,"memory":"64Gi","gpus":1}]}}"#;
@@ -134,7 +144,7 @@ async fn create(client: &Client, namespace: &str, count: usize) -> Result<()> {
             client.request_text(request(namespace, "").method("POST").body(object.into_bytes())?).await.map(drop)?,
         )
     };
-    stream::iter(0..count).map(create).buffer_unordered(CLIENTS).try_collect().await
+    stream::iter(numbers).map(create).buffer_unordered(clients).try_collect().await
 }
 
 /// Reads a response, and returns its size.

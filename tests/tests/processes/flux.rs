@@ -1,4 +1,4 @@
-//! Flux's kustomize-controller syncs a pool and a workload through a hub. In place of its source-controller, the
+//! Flux's kustomize-controller syncs a pool, a rule and a workload through a hub. In place of its source-controller, the
 //! test serves the repository's archive and writes the status of the `GitRepository`.
 
 use std::path::PathBuf;
@@ -62,6 +62,7 @@ pub fn syncs(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     kubectl.line("wait crd --all --for=condition=Established", 0)?;
     let mut command = Command::new(flux.join("controller"));
     command.args(["--metrics-addr=127.0.0.1:0", "--health-addr=127.0.0.1:0"]).env("KUBECONFIG", hub.plane.kubeconfig());
+    command.arg("--custom-apply-stage-kinds=tidewater.dev/ResourcePool");
     let mut controller = Program::start("flux", command, &test_env.path("tmp"))?;
 
     let archive = test_env.path("repository.tar.gz");
@@ -91,17 +92,19 @@ pub fn syncs(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     let mut train = workload(test_env, "train", "true");
     (train["metadata"]["namespace"], train["spec"]["pool"], train["spec"]["priority"]) =
         (json!("default"), json!("research"), json!(1));
-    sync("main@sha1:1", &[&pool, &train])?;
+    let rule = json!({"apiVersion": "tidewater.dev/v1", "kind": "OwnershipRule", "metadata": {"name": "team"}, "spec": {"pool": "research"}});
+    sync("main@sha1:1", &[&pool, &rule, &train])?;
     // Drift is corrected, and an object without drift is left alone.
     let version = || kubectl.run(&["get", "pool", "research", "-o", "jsonpath={.metadata.resourceVersion}"]);
     let before = version()?;
     kubectl.line(r#"patch wl train --type merge -p {"spec":{"priority":9}}"#, 0)?;
     kubectl.line("wait wl/train --for=jsonpath={.spec.priority}=1 --timeout=100s", 0)?;
     train["spec"]["priority"] = json!(2);
-    sync("main@sha1:2", &[&pool, &train])?;
+    sync("main@sha1:2", &[&pool, &rule, &train])?;
     ensure!(kubectl.get(&["wl", "train"])?["spec"]["priority"] == 2 && version()? == before);
     sync("main@sha1:3", &[&pool])?;
     kubectl.line("get wl train", 1)?.says("not found")?;
+    kubectl.line("get ownershiprule team", 1)?.says("not found")?;
     controller.kill();
     hub.stop()?;
     Ok(TestResult::Passed)

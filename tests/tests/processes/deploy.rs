@@ -34,6 +34,14 @@ impl<'w> Kubectl<'w> {
         Self::new(test_env, binaries, plane.kubeconfig())
     }
 
+    /// Uses the coordinator at this URL, which has no sign-in.
+    pub fn at(test_env: &'w TestEnvironment, binaries: &Binaries, server: &str) -> anyhow::Result<Self> {
+        let config = format!(
+            "{{apiVersion: v1, kind: Config, current-context: c, contexts: [{{name: c, context: {{cluster: c}}}}], clusters: [{{name: c, cluster: {{server: '{server}'}}}}]}}"
+        );
+        Self::new(test_env, binaries, test_env.write("federation.kubeconfig", &config)?.into())
+    }
+
     /// Uses a kubeconfig.
     pub fn new(test_env: &'w TestEnvironment, binaries: &Binaries, kubeconfig: PathBuf) -> anyhow::Result<Self> {
         let program = binaries.path(Tool::Kubectl).context("kubectl was not asked for")?.to_owned();

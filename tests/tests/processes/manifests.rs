@@ -31,6 +31,7 @@ pub fn follow_kubernetes(test_env: &TestEnvironment) -> anyhow::Result<TestResul
     let (mut federation, scene) = Scenario::start(test_env, &binaries, &planes)?;
     scene.companions_come_and_go()?;
     scene.a_deadline_is_final()?;
+    scene.kubectl_shows_the_status_of_jobs(&Kubectl::at(test_env, &binaries, &scene.api.places()[0])?)?;
     scene.a_limit_range_decides()?;
     scene.admission_decides()?;
     scene.the_default_pod_security_is_met()?;
@@ -213,6 +214,17 @@ impl<'a> Scenario<'a> {
         self.submit(&[in_north(&late)])?;
         let status = self.ends("late", "Failed", &CLUSTERS[..1], TIMEOUT)?;
         ensure!(status.contains("deadline"), "{status}");
+        Ok(())
+    }
+
+    fn kubectl_shows_the_status_of_jobs(&self, kubectl: &Kubectl<'_>) -> anyhow::Result<()> {
+        kubectl.line("wait job/late --for=condition=Failed --timeout=100s", 0)?;
+        let mut pair = job("pair", "1s", json!({}));
+        (pair["spec"]["parallelism"], pair["spec"]["completions"]) = (json!(2), json!(2));
+        kubectl.give(&["apply", "-f", "-"], &[pair])?;
+        kubectl.line("wait job/pair --for=condition=Complete --timeout=100s", 0)?;
+        let status = kubectl.get(&["job", "pair"])?["status"].take();
+        ensure!(status["succeeded"] == 2 && status["completionTime"].is_string(), "{status}");
         Ok(())
     }
 

@@ -33,22 +33,20 @@ pub fn decide_ends(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     federation.start_coordinator(1)?;
     federation.start_agent(0)?;
     federation.until_cluster(CLUSTERS[0], "Ready")?;
-    ray_jobs_end_once(&federation.api)?;
-    a_lost_driver_is_replaced(&federation.api, &Kubectl::of(test_env, &binaries, &plane)?)?;
+    let user = Kubectl::at(test_env, &binaries, &federation.api.places()[0])?;
+    ray_jobs_end_once(&federation.api, &user)?;
+    a_lost_driver_is_replaced(&federation.api, &user, &Kubectl::of(test_env, &binaries, &plane)?)?;
     federation.stop()?;
     plane.end()?;
     Ok(TestResult::Passed)
 }
 
-fn submit(api: &Api, name: &str, (version, kind): (&str, &str), spec: &Value) -> anyhow::Result<()> {
-    let manifest = json!({"apiVersion": version, "kind": kind, "spec": spec});
-    api.submit(&json!({
-        "apiVersion": "tidewater.dev/v1", "kind": "Workload", "metadata": {"name": name, "namespace": "default"},
-        "spec": {"manifest": manifest},
-    }))
+fn submit(user: &Kubectl<'_>, name: &str, (version, kind): (&str, &str), spec: &Value) -> anyhow::Result<()> {
+    let manifest = json!({"apiVersion": version, "kind": kind, "metadata": {"name": name}, "spec": spec});
+    user.give(&["apply", "-f", "-"], &[manifest]).map(drop)
 }
 
-fn ray_jobs_end_once(api: &Api) -> anyhow::Result<()> {
+fn ray_jobs_end_once(api: &Api, user: &Kubectl<'_>) -> anyhow::Result<()> {
     let pod = |memory: &str, command: Value| {
         let resources = json!({"requests": {"cpu": "100m", "memory": memory}, "limits": {"memory": memory}});
         json!({"spec": {"containers": [{"name": "c", "image": Image::Ray.reference(), "resources": resources, "command": command}]}})
@@ -64,7 +62,7 @@ fn ray_jobs_end_once(api: &Api) -> anyhow::Result<()> {
         let mut spec = spec.clone();
         let head = json!({"rayStartParams": {"num-cpus": "1"}, "template": pod("3Gi", Value::Null)});
         spec["rayClusterSpec"] = json!({"rayVersion": RAY_VERSION, "headGroupSpec": head});
-        submit(api, name, ("ray.io/v1", "RayJob"), &spec)?;
+        submit(user, name, ("ray.io/v1", "RayJob"), &spec)?;
     }
     for (name, _, wanted, says) in jobs {
         let ended = wait_for(&format!("the end of {name}"), PATIENCE, || {
@@ -76,25 +74,28 @@ fn ray_jobs_end_once(api: &Api) -> anyhow::Result<()> {
             phase(&ended) == wanted && clusters_of(&ended).len() == 1 && status.to_string().contains(says),
             "{status:#}"
         );
+        ensure!(user.get(&["rayjob", name])?["status"]["jobStatus"] == wanted.to_uppercase());
     }
     Ok(())
 }
 
-fn a_lost_driver_is_replaced(api: &Api, kubectl: &Kubectl<'_>) -> anyhow::Result<()> {
+fn a_lost_driver_is_replaced(api: &Api, user: &Kubectl<'_>, kubectl: &Kubectl<'_>) -> anyhow::Result<()> {
     let part = json!({"coreRequest": "200m", "memory": "640m"});
     // The program waits for more executors than it gets.
     let spec = json!({
         "type": "Python", "mode": "cluster", "sparkVersion": "4.0.1", "image": Image::Spark.reference(),
         "mainApplicationFile": "local:///opt/tidewater/squares.py", "arguments": ["1000", "9"], "driver": part, "executor": part,
     });
-    submit(api, "spark", ("sparkoperator.k8s.io/v1beta2", "SparkApplication"), &spec)?;
+    submit(user, "spark", ("sparkoperator.k8s.io/v1beta2", "SparkApplication"), &spec)?;
     api.until("spark", &["Running"], PATIENCE)?;
+    ensure!(user.get(&["sparkapp", "spark"])?["status"]["applicationState"]["state"] == "RUNNING");
     kubectl.run(&["delete", "pods", "-l", "spark-role=driver", "--wait=false"])?;
     wait_for("a second attempt", PATIENCE, || {
         let workload = api.workload("spark")?;
         ensure!(!is_terminal(&phase(&workload)), "{:#}", workload["status"]);
         Ok((clusters_of(&workload).len() == 2).then_some(()))
     })?;
+    ensure!(user.get(&["sparkapp", "spark"])?["status"]["executionAttempts"] == 2);
     api.cancel("spark")?;
     api.until("spark", &["Cancelled"], PATIENCE).map(drop)
 }

@@ -1,6 +1,8 @@
 //! Following the log of a workload across lost connections and several attempts, without repeating
 //! output.
 
+mod seen;
+
 use std::time::Duration;
 
 use protocol::api::WorkloadObject;
@@ -9,6 +11,7 @@ use protocol::ids::WorkloadKey;
 use crate::client::{Change, Changes, Client, ClientError, Scope};
 use crate::exit::Failure;
 use crate::render::workload::is_terminal;
+use seen::SeenLog;
 
 /// The pause before a stream that ended early is opened again. It doubles while there is no new
 /// output.
@@ -113,28 +116,24 @@ async fn follow_attempt(
     (attempt, worker): (u32, Option<u32>),
     write: &mut impl FnMut(&[u8]) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let (mut received, mut pause) = (0_u64, FIRST_PAUSE);
+    let (mut seen, mut pause) = (SeenLog::default(), FIRST_PAUSE);
     loop {
         let mut stream = match client.logs(key, Some(attempt), worker, true).await {
             Ok(stream) => Some(stream),
             // The log of a worker disappears with the worker, shortly before its attempt has ended.
-            Err(ClientError::Refused { .. }) if received > 0 && has_ended(&client.get(key).await?, attempt) => {
+            Err(ClientError::Refused { .. }) if !seen.is_empty() && has_ended(&client.get(key).await?, attempt) => {
                 return Ok(());
             }
-            Err(ClientError::Refused { .. }) if received > 0 => None,
+            Err(ClientError::Refused { .. }) if !seen.is_empty() => None,
             Err(error) => return Err(error.into()),
         };
-        let mut skip = received;
+        seen.rewind();
         while let Some(stream) = &mut stream {
             match stream.next().await {
                 Ok(Some(chunk)) => {
-                    let skipped = skip.min(chunk.len() as u64);
-                    skip -= skipped;
-                    // The number is at most the length of the chunk, so it fits.
-                    let fresh = &chunk[skipped as usize..];
-                    received += fresh.len() as u64;
+                    let fresh = seen.take(&chunk);
                     if !fresh.is_empty() {
-                        write(fresh)?;
+                        write(&fresh)?;
                         pause = FIRST_PAUSE;
                     }
                 }

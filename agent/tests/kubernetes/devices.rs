@@ -92,7 +92,7 @@ pub async fn shares_and_slices(binaries: Arc<Binaries>) -> anyhow::Result<()> {
     let mut running = Running::new(client.clone(), settings(&[]));
     running.runtime.recover_known(1).await?;
     for (_, order) in &orders {
-        agent::runtime::Runtime::stop(&running.runtime, order.attempt, 1_000).await?;
+        agent::runtime::Runtime::stop(&running.runtime, order.attempt, 30_000).await?;
         ensure!(running.end(order.attempt).await? == AttemptState::Stopped);
         nothing_left(&client, order.attempt).await?;
     }

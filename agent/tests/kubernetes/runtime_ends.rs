@@ -118,7 +118,7 @@ async fn another_federation_with_the_same_cluster_name_is_left_alone(client: &Cl
     tokio::time::sleep(WHILE).await;
     ensure!(job(client, "shared").await?.metadata.deletion_timestamp.is_none(), "its Job is deleted");
     ensure!(!first.has_ended(order.attempt));
-    first.runtime.stop(order.attempt, 1_000).await?;
+    first.runtime.stop(order.attempt, 30_000).await?;
     ensure!(first.end(order.attempt).await? == AttemptState::Stopped);
     nothing_left(client, order.attempt).await?;
     first.runtime.forget(order.attempt).await?;

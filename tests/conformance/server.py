@@ -101,9 +101,19 @@ class Server:
     def kubectl(self, line: str, stdin: Json | None = None, shows: str = r"(?s).*", editor: str = "") -> None:
         """Runs kubectl, and observes its exit code and the parts of its output that `shows` matches."""
         environment = os.environ | {"KUBE_EDITOR": editor}
-        done = subprocess.run(
-            self.command(line), input=json.dumps(stdin), text=True, capture_output=True, env=environment, timeout=100
-        )
+
+        def run(words: str) -> subprocess.CompletedProcess[str]:
+            text = json.dumps(stdin)
+            return subprocess.run(
+                self.command(words), input=text, text=True, capture_output=True, env=environment, timeout=100
+            )
+
+        # `diff` reads an object twice, and would also show that the planner has changed its status in between.
+        while True:
+            before = run("get -o json -f -").stdout if line.startswith("diff") else None
+            done = run(line)
+            if before is None or before == run("get -o json -f -").stdout:
+                break
         # Tidewater warns that no cluster can run the workload.
         errors = re.sub(r"(?m)^Warning: .*cluster.*\n", "", done.stderr)
         if line.endswith("-o json") and done.returncode == 0:

@@ -226,12 +226,10 @@ async fn killed(plane: &ControlPlane, of: AttemptKind, at: usize, when: KillMome
         nothing_left(&client, order.attempt).await?;
         let objects = made(plane, of.resource(), &namespace)?;
         ensure!(objects.len() <= 1, "killed {when:?} change {at}: {objects:?}");
-        if end == Some(AttemptState::Succeeded) && objects.is_empty() {
-            // A creation whose client dies meanwhile may take effect although it is audited as failed.
+        if end == Some(AttemptState::Succeeded) {
             let mut audited = plane.audited()?;
-            audited.retain(|entry| entry.resource == of.resource() && entry.namespace == namespace && !entry.dry_run);
-            let existed = audited.iter().any(|entry| entry.verb == "delete" && entry.code == 200);
-            ensure!(existed, "killed {when:?} change {at}: it succeeded and was never made: {audited:?}");
+            audited.retain(|entry| entry.resource == of.resource() && entry.namespace == namespace);
+            ensure!(objects.len() == 1, "killed {when:?} change {at}: it succeeded and was never made: {audited:?}");
         }
         second.runtime.forget(order.attempt).await?;
         Ok((died, format!("{at} {when:?}: {}", end.map_or("none".to_owned(), |e| format!("{e:?}")))))

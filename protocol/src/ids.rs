@@ -1,5 +1,7 @@
 //! Identifiers. Each is a separate type, so that the compiler finds mix-ups.
 
+mod text;
+
 use std::fmt;
 use std::str::FromStr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -7,7 +9,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use record::Record;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use smol_str::SmolStr;
+
+use self::text::NameText;
 
 /// An invalid name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -54,26 +57,26 @@ macro_rules! name {
     };
     ($(#[$doc:meta])* $name:ident, $kind:literal, dots: $dots:literal, max: $max:expr) => {
         $(#[$doc])*
-        #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
-        #[serde(transparent)]
-        pub struct $name(SmolStr);
+        #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        pub struct $name(NameText);
 
         impl $name {
             /// Checks and converts a text.
             pub fn new(text: impl AsRef<str>) -> Result<Self, BadName> {
                 check_name($kind, text.as_ref(), $dots, $max)?;
-                Ok(Self(text.as_ref().into()))
+                Ok(Self(NameText::new(text.as_ref())))
             }
 
             /// Returns the name as text.
+            #[inline]
             pub fn as_str(&self) -> &str {
-                &self.0
+                self.0.as_str()
             }
         }
 
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.pad(&self.0)
+                f.pad(self.as_str())
             }
         }
 
@@ -81,6 +84,12 @@ macro_rules! name {
             type Err = BadName;
             fn from_str(text: &str) -> Result<Self, BadName> {
                 Self::new(text)
+            }
+        }
+
+        impl Serialize for $name {
+            fn serialize<S: serde::Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
+                s.serialize_str(self.as_str())
             }
         }
 
@@ -94,7 +103,7 @@ macro_rules! name {
         // Names from the wire are checked like those that people write.
         impl Record for $name {
             fn write(&self, to: &mut record::Writer) {
-                to.text(&self.0);
+                to.text(self.as_str());
             }
             fn read(from: &mut record::Reader<'_>) -> Result<Self, record::Fault> {
                 Self::new(from.text()?).map_err(record::Fault::refused)
@@ -126,7 +135,7 @@ impl Namespace {
     /// Returns true if the namespace belongs to Kubernetes' or Tidewater's control plane. A pod there
     /// could use the secrets and service accounts of that.
     pub fn is_of_control_plane(&self) -> bool {
-        self.0.starts_with("kube-") || matches!(self.as_str(), "tidewater" | "tidewater-nodes")
+        self.as_str().starts_with("kube-") || matches!(self.as_str(), "tidewater" | "tidewater-nodes")
     }
 }
 

@@ -8,9 +8,11 @@ use crate::{Fault, Reader, Record, Schema, Writer};
 macro_rules! unsigned {
     ($($type:ident),*) => {$(
         impl Record for $type {
+            #[inline]
             fn write(&self, to: &mut Writer) {
                 to.u64((*self).into());
             }
+            #[inline]
             fn read(from: &mut Reader<'_>) -> Result<Self, Fault> {
                 from.u64()?.try_into().map_err(|_| Fault::refused(concat!("a number is no ", stringify!($type))))
             }
@@ -31,9 +33,11 @@ unsigned!(u16, u32, u64);
 
 /// A list of `u8` is encoded as bytes.
 impl Record for u8 {
+    #[inline]
     fn write(&self, to: &mut Writer) {
         to.u64((*self).into());
     }
+    #[inline]
     fn read(from: &mut Reader<'_>) -> Result<Self, Fault> {
         from.u64()?.try_into().map_err(|_| Fault::refused("a number is no u8"))
     }
@@ -60,9 +64,11 @@ impl Record for u8 {
 
 /// Encoded as 16 bytes, because these numbers are random IDs and never short.
 impl Record for u128 {
+    #[inline]
     fn write(&self, to: &mut Writer) {
         to.bytes(&self.to_be_bytes());
     }
+    #[inline]
     fn read(from: &mut Reader<'_>) -> Result<Self, Fault> {
         let bytes = from.bytes()?.try_into().map_err(|_| Fault::refused("a number of 128 bits has 16 bytes"))?;
         Ok(u128::from_be_bytes(bytes))
@@ -74,9 +80,11 @@ impl Record for u128 {
 
 /// Encoded as 16 bytes. 0 is omitted.
 impl Record for i128 {
+    #[inline]
     fn write(&self, to: &mut Writer) {
         to.bytes(&self.to_be_bytes());
     }
+    #[inline]
     fn read(from: &mut Reader<'_>) -> Result<Self, Fault> {
         let bytes = from.bytes()?.try_into().map_err(|_| Fault::refused("a number of 128 bits has 16 bytes"))?;
         Ok(i128::from_be_bytes(bytes))
@@ -94,9 +102,11 @@ impl Record for i128 {
 }
 
 impl Record for i64 {
+    #[inline]
     fn write(&self, to: &mut Writer) {
         to.i64(*self);
     }
+    #[inline]
     fn read(from: &mut Reader<'_>) -> Result<Self, Fault> {
         from.i64()
     }
@@ -113,9 +123,11 @@ impl Record for i64 {
 }
 
 impl Record for i32 {
+    #[inline]
     fn write(&self, to: &mut Writer) {
         to.i64((*self).into());
     }
+    #[inline]
     fn read(from: &mut Reader<'_>) -> Result<Self, Fault> {
         from.i64()?.try_into().map_err(|_| Fault::refused("a number is no i32"))
     }
@@ -132,9 +144,11 @@ impl Record for i32 {
 }
 
 impl Record for bool {
+    #[inline]
     fn write(&self, to: &mut Writer) {
         to.bool(*self);
     }
+    #[inline]
     fn read(from: &mut Reader<'_>) -> Result<Self, Fault> {
         from.bool()
     }
@@ -153,9 +167,11 @@ impl Record for bool {
 macro_rules! texts {
     ($($text:ty),*) => {$(
         impl Record for $text {
+            #[inline]
             fn write(&self, to: &mut Writer) {
                 to.text(self);
             }
+            #[inline]
             fn read(from: &mut Reader<'_>) -> Result<Self, Fault> {
                 from.text().map(Self::from)
             }

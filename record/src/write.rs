@@ -28,7 +28,7 @@ impl minicbor::encode::Write for Buffer {
 
 impl Default for Writer {
     fn default() -> Self {
-        Self { cbor: Encoder::new(Buffer(Vec::with_capacity(128))), memory: 0, level: 0 }
+        Self::after(Vec::with_capacity(256))
     }
 }
 
@@ -46,24 +46,54 @@ const MAP: u8 = 0xa0;
 const WIDE_MAP: u8 = 0xb8;
 const MAX_NARROW: usize = 23;
 
-macro_rules! plain {
-    ($($(#[$doc:meta])* $name:ident($type:ty);)*) => {$(
-        $(#[$doc])*
-        #[inline]
-        pub fn $name(&mut self, value: $type) {
-            self.cbor.$name(value).expect("writing to memory can't fail");
-        }
-    )*};
-}
+/// The major types of CBOR whose heads have a number.
+const UNSIGNED: u8 = 0x00;
+const BYTES: u8 = 0x40;
+const TEXT: u8 = 0x60;
+const LIST: u8 = 0x80;
 
 impl Writer {
-    plain! {
-        /// Encodes an unsigned number.
-        u64(u64);
-        /// Encodes a signed number.
-        i64(i64);
-        /// Encodes a boolean.
-        bool(bool);
+    /// Creates an encoder that appends to these bytes.
+    #[inline]
+    pub fn after(bytes: Vec<u8>) -> Self {
+        Self { cbor: Encoder::new(Buffer(bytes)), memory: 0, level: 0 }
+    }
+
+    /// Encodes a head. Nearly all have one byte, for which a call of minicbor would cost more than the work.
+    #[inline]
+    fn head(&mut self, major_type: u8, number: u64) {
+        if number <= MAX_NARROW as u64 {
+            self.cbor.writer_mut().0.push(major_type | number as u8);
+        } else {
+            self.wide_head(major_type, number);
+        }
+    }
+
+    fn wide_head(&mut self, major_type: u8, number: u64) {
+        let at = self.mark();
+        self.cbor.u64(number).expect("writing to memory can't fail");
+        self.cbor.writer_mut().0[at] |= major_type;
+    }
+
+    /// Encodes an unsigned number.
+    #[inline]
+    pub fn u64(&mut self, value: u64) {
+        self.head(UNSIGNED, value);
+    }
+
+    /// Encodes a signed number.
+    #[inline]
+    pub fn i64(&mut self, value: i64) {
+        match u64::try_from(value) {
+            Ok(unsigned) => self.u64(unsigned),
+            Err(_) => _ = self.cbor.i64(value).expect("writing to memory can't fail"),
+        }
+    }
+
+    /// Encodes a boolean.
+    #[inline]
+    pub fn bool(&mut self, value: bool) {
+        self.cbor.bool(value).expect("writing to memory can't fail");
     }
 
     /// Encodes null.
@@ -76,28 +106,36 @@ impl Writer {
     #[inline]
     pub fn text(&mut self, text: &str) {
         self.claim(text.len());
-        self.cbor.str(text).expect("writing to memory can't fail");
+        self.head(TEXT, text.len() as u64);
+        self.cbor.writer_mut().0.extend_from_slice(text.as_bytes());
     }
 
     /// Encodes bytes.
     #[inline]
     pub fn bytes(&mut self, bytes: &[u8]) {
-        self.claim(bytes.len());
-        self.cbor.bytes(bytes).expect("writing to memory can't fail");
+        self.begin_bytes(bytes.len());
+        self.cbor.writer_mut().0.extend_from_slice(bytes);
+    }
+
+    /// Begins this many bytes, which the caller adds to the result.
+    #[inline]
+    pub fn begin_bytes(&mut self, length: usize) {
+        self.claim(length);
+        self.head(BYTES, length as u64);
     }
 
     /// Begins a list of `length` values of type `T`.
     #[inline]
     pub fn list<T>(&mut self, length: usize) {
         self.claim(length.saturating_mul(size_of::<T>()));
-        self.cbor.array(length as u64).expect("writing to memory can't fail");
+        self.head(LIST, length as u64);
     }
 
     /// Begins a map with `length` entries. Each key must precede its value.
     #[inline]
     pub fn map<K, V>(&mut self, length: usize) {
         self.claim(length.saturating_mul(size_of::<(K, V)>()));
-        self.cbor.map(length as u64).expect("writing to memory can't fail");
+        self.head(MAP, length as u64);
     }
 
     /// Begins a struct with at most `most` fields.

@@ -59,7 +59,18 @@ pub fn unseal<'a>(key: &[u8], record: &'a [u8]) -> Result<&'a [u8], RecordError>
 
 /// Encodes a value as a record.
 pub fn write<T: Stored>(key: &[u8], value: &T) -> Result<Vec<u8>, CodecError> {
-    Ok(seal(key, &codec::encode_record(value)?))
+    let mut record = Vec::with_capacity(128);
+    append(&mut record, key, value).map(|()| record)
+}
+
+/// Encodes a value as a record at the end of a buffer.
+pub fn append<T: Stored>(buffer: &mut Vec<u8>, key: &[u8], value: &T) -> Result<(), CodecError> {
+    let start = buffer.len();
+    buffer.extend_from_slice(&[0; CHECKSUM_BYTES]);
+    codec::append_record(buffer, value)?;
+    let (sum, body) = buffer[start..].split_at_mut(CHECKSUM_BYTES);
+    sum.copy_from_slice(&checksum(key, body).to_be_bytes());
+    Ok(())
 }
 
 /// Checks and decodes a record.

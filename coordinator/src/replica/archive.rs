@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use engine::commands::{Applied, Gone, Remains};
 use engine::state::{ArchivedWorkload, State, Workload};
-use protocol::codec::{decode_record, encode_record};
+use protocol::codec::{append_record, decode_record};
 
 use crate::handle::DeletedWorkload;
 use crate::raft::store::{ArchiveReadError, ArchiveReader, ArchivedRecord};
@@ -53,7 +53,9 @@ pub fn store_archived<E>(
     let mut remains = vec![];
     if !archived.is_empty() || !dropped.is_empty() {
         let encode = |ArchivedWorkload { number, workload }: ArchivedWorkload| {
-            (number, encode_record(&*workload).expect("a workload may be as large as it is"))
+            let mut record = Vec::with_capacity(1024);
+            append_record(&mut record, &*workload).expect("a workload may be as large as it is");
+            (number, record)
         };
         remains = archive(archived.into_iter().map(encode).collect(), &dropped)?;
     }

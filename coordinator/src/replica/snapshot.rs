@@ -3,9 +3,9 @@
 //! are then written one chunk at a time.
 
 use engine::state::State;
-use protocol::codec::{CodecError, decode_record, encode_record};
+use protocol::codec::{CodecError, append_record, decode_record};
 use protocol::ids::LogIndex;
-use record::Record;
+use record::{Record, Writer};
 
 use super::{Fatal, Output, Replica};
 use crate::raft::chunks::ChunkedState;
@@ -37,8 +37,16 @@ protocol::stored! {
 }
 
 impl StateSnapshot {
-    fn of(state: Vec<u8>) -> Result<Vec<u8>, CodecError> {
-        encode_record(&StateSnapshot { format: SNAPSHOT_FORMAT, hash: crc32fast::hash(&state), state })
+    /// Encodes the snapshot of an encoded state in place, because the state may have gigabytes.
+    fn of(mut state: Vec<u8>) -> Vec<u8> {
+        let mut head = Writer::default();
+        let mut fields = head.fields(3);
+        fields.put(&mut head, 0, &SNAPSHOT_FORMAT);
+        fields.put(&mut head, 1, &crc32fast::hash(&state));
+        fields.key(&mut head, 2).begin_bytes(state.len());
+        fields.end(&mut head);
+        state.splice(..0, head.finish().0);
+        state
     }
 
     /// Returns the encoded state if the snapshot has this format.
@@ -62,7 +70,12 @@ pub(super) fn read_snapshot(index: LogIndex, bytes: &[u8]) -> Result<State, Fata
 
 /// Encodes a snapshot of a state.
 pub(crate) fn snapshot_of(state: &State) -> Result<Vec<u8>, CodecError> {
-    StateSnapshot::of(encode_record(state)?)
+    encode_into(Vec::new(), state)
+}
+
+fn encode_into(mut buffer: Vec<u8>, state: &State) -> Result<Vec<u8>, CodecError> {
+    append_record(&mut buffer, state)?;
+    Ok(StateSnapshot::of(buffer))
 }
 
 /// Converts a snapshot of version 0.1.0. `renew` converts the state in it.
@@ -72,13 +85,15 @@ pub(crate) fn renew_snapshot(
 ) -> Result<Vec<u8>, String> {
     let state = renew(&StateSnapshot::state(bytes, POSITIONAL_FORMAT)?).map_err(|e| e.to_string())?;
     decode_record::<State>(&state).map_err(|e| e.to_string())?;
-    StateSnapshot::of(state).map_err(|e| e.to_string())
+    Ok(StateSnapshot::of(state))
 }
 
 /// A copy of the state that is to be encoded on another thread.
 pub struct Encoding {
     state: State,
     chunk_bytes: usize,
+    /// The size of the previous snapshot.
+    earlier_bytes: usize,
 }
 
 /// An encoded snapshot.
@@ -103,10 +118,12 @@ impl Encoding {
     /// Encodes the state. The replica needs the result as
     /// [`Input::Encoded`](super::Input::Encoded).
     pub fn run(self) -> Encoded {
-        let Self { state, chunk_bytes } = self;
+        let Self { state, chunk_bytes, earlier_bytes } = self;
         #[cfg(feature = "planted")]
         let state = super::planted::state_of_snapshot(state);
-        let chunks = snapshot_of(&state).map(|bytes| ChunkedState::cut(bytes, chunk_bytes));
+        // A buffer that grows is copied, while memory that is never written costs nothing.
+        let chunks = encode_into(Vec::with_capacity(2 * earlier_bytes), &state)
+            .map(|bytes| ChunkedState::cut(bytes, chunk_bytes));
         Encoded { index: state.applied, chunks }
     }
 }
@@ -121,7 +138,8 @@ impl Replica {
             }
         } else if self.encoding.is_none() && self.snapshot_is_due() {
             self.encoding = Some(self.state.applied);
-            let encoding = Encoding { state: self.state.clone(), chunk_bytes: self.settings.chunk_bytes };
+            let (chunk_bytes, earlier_bytes) = (self.settings.chunk_bytes, self.snapshot_bytes as usize);
+            let encoding = Encoding { state: self.state.clone(), chunk_bytes, earlier_bytes };
             self.outputs.push(Output::Encode(Box::new(encoding)));
         }
     }

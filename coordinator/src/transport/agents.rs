@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use protocol::control::{AgentMessage, CoordinatorMessage, LogRequest, NO_LOG, NO_WORKER_LOG, Opening};
 use protocol::ids::ClusterName;
-use protocol::quic::{Holder, read_known_frame, write_frame};
+use protocol::quic::{Holder, read_known_frame, write_frame, write_queued};
 use quinn::{Connection, ReadError, RecvStream, SendStream, VarInt};
 use tokio::sync::mpsc;
 
@@ -104,10 +104,7 @@ async fn read(mut stream: RecvStream, id: SessionId, inbox: &Inbox) -> Result<()
 }
 
 async fn write(mut stream: SendStream, mut waiting: mpsc::Receiver<CoordinatorMessage>) -> Result<(), String> {
-    while let Some(message) = waiting.recv().await {
-        write_frame(&mut stream, &message).await.map_err(|e| e.to_string())?;
-    }
-    Ok(())
+    write_queued(&mut stream, &mut waiting).await.map_err(|e| e.to_string())
 }
 
 fn log_error(error: ReadError) -> String {

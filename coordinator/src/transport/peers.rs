@@ -6,9 +6,11 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use protocol::codec::{CodecError, encode_frame};
+use protocol::codec::CodecError;
 use protocol::ids::ReplicaId;
-use protocol::quic::{Address, ConnectFailed, FrameError, Holder, read_known_frame, replica_server_name, write_frame};
+use protocol::quic::{
+    Address, ConnectFailed, FrameError, Holder, read_known_frame, replica_server_name, write_frame, write_queued,
+};
 use quinn::{ClientConfig, Connection, ConnectionError, Endpoint, SendStream};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -161,12 +163,7 @@ fn revocation(connection: &Connection) -> Option<String> {
 
 /// Sends messages on one stream until an error occurs.
 async fn send_messages(mut stream: SendStream, queue: &mut mpsc::Receiver<PeerFrame>) -> String {
-    loop {
-        let Some(frame) = queue.recv().await else { return "the replica stops".into() };
-        if let Err(error) = write_all_waiting(&mut stream, frame, queue).await {
-            return error;
-        }
-    }
+    write_queued(&mut stream, queue).await.map_or_else(|error| error.to_string(), |()| "the replica stops".into())
 }
 
 /// Sends parts of snapshots. Each has a stream of its own and waits until the previous one has
@@ -185,23 +182,6 @@ async fn send_parts(connection: &Connection, queue: &mut mpsc::Receiver<PeerFram
             return error;
         }
     }
-}
-
-/// Writes a frame together with all others that are waiting, for fewer and fuller packets.
-async fn write_all_waiting(
-    stream: &mut SendStream,
-    first: PeerFrame,
-    queue: &mut mpsc::Receiver<PeerFrame>,
-) -> Result<(), String> {
-    const MAX_BATCH_BYTES: usize = 256 * 1024;
-    let mut bytes = encode_frame(&first).map_err(|e| e.to_string())?;
-    while bytes.len() < MAX_BATCH_BYTES {
-        match queue.try_recv() {
-            Ok(next) => bytes.extend(encode_frame(&next).map_err(|e| e.to_string())?),
-            Err(_) => break,
-        }
-    }
-    stream.write_all(&bytes).await.map_err(|e| e.to_string())
 }
 
 /// Logs an unreadable message of a peer. The same error is only logged once, because a peer

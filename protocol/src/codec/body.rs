@@ -22,15 +22,23 @@ pub(super) fn write_with_level<T: Record>(
     what: &'static str,
     limit: usize,
 ) -> Result<(Vec<u8>, u16), CodecError> {
-    let mut writer = Writer::default();
+    let mut body = Vec::with_capacity(128);
+    append(&mut body, value, what, limit).map(|level| (body, level))
+}
+
+/// Encodes a value at the end of a buffer, and returns its feature level. After an error the buffer is useless.
+pub(super) fn append<T: Record>(
+    buffer: &mut Vec<u8>,
+    value: &T,
+    what: &'static str,
+    limit: usize,
+) -> Result<u16, CodecError> {
+    let (start, mut writer) = (buffer.len(), Writer::after(std::mem::take(buffer)));
     value.write(&mut writer);
-    let level = writer.level();
-    let (body, memory) = writer.finish();
-    let bytes = body.len().max(memory / WRITE_MEMORY_FACTOR);
-    if bytes > limit {
-        return Err(CodecError::TooLong { what, bytes, limit });
-    }
-    Ok((body, level))
+    let (level, memory);
+    (level, (*buffer, memory)) = (writer.level(), writer.finish());
+    let bytes = (buffer.len() - start).max(memory / WRITE_MEMORY_FACTOR);
+    if bytes > limit { Err(CodecError::TooLong { what, bytes, limit }) } else { Ok(level) }
 }
 
 /// Decodes a value. Every byte must belong to it.

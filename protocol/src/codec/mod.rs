@@ -11,7 +11,7 @@ mod limits;
 mod stored;
 
 pub use limits::Limited;
-pub use stored::{Stored, decode_record, encode_record, encode_with_level};
+pub use stored::{Stored, append_record, decode_record, encode_record, encode_with_level};
 
 /// The only frame version that this build writes and reads. It changes only for changes that
 /// numbered fields can't express. Version 0.1.0, whose fields had no numbers, used 15.
@@ -93,13 +93,18 @@ pub fn decode_body<T: Limited>(body: &[u8]) -> Result<T, CodecError> {
 
 /// Encodes a frame.
 pub fn encode_frame<T: Limited>(value: &T) -> Result<Vec<u8>, CodecError> {
-    let body = encode_body(value)?;
-    let mut frame = Vec::with_capacity(HEADER_BYTES + body.len());
-    let length = u32::try_from(body.len() + 1).expect("every limit is below 4 GiB");
-    frame.extend_from_slice(&length.to_be_bytes());
-    frame.push(VERSION);
-    frame.extend_from_slice(&body);
-    Ok(frame)
+    let mut frame = Vec::with_capacity(128);
+    append_frame(&mut frame, value).map(|()| frame)
+}
+
+/// Encodes a frame at the end of a buffer. After an error the buffer is useless.
+pub fn append_frame<T: Limited>(buffer: &mut Vec<u8>, value: &T) -> Result<(), CodecError> {
+    let start = buffer.len();
+    buffer.extend_from_slice(&[0, 0, 0, 0, VERSION]);
+    body::append(buffer, value, T::NAME, T::LIMIT)?;
+    let (length, rest) = buffer[start..].split_at_mut(size_of::<u32>());
+    length.copy_from_slice(&u32::try_from(rest.len()).expect("every limit is below 4 GiB").to_be_bytes());
+    Ok(())
 }
 
 /// Checks a frame's header. Returns the size of the body.

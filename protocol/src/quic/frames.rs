@@ -1,8 +1,9 @@
 //! Frames on a QUIC stream.
 
 use quinn::{ReadExactError, RecvStream, SendStream};
+use tokio::sync::mpsc;
 
-use crate::codec::{CodecError, HEADER_BYTES, Limited, body_length, decode_body, encode_frame};
+use crate::codec::{CodecError, HEADER_BYTES, Limited, append_frame, body_length, decode_body, encode_frame};
 
 /// An error while reading or writing a frame. The stream can't be used afterwards.
 #[derive(Debug, thiserror::Error)]
@@ -47,4 +48,26 @@ pub async fn read_known_frame<T: Limited>(
 pub async fn write_frame<T: Limited>(stream: &mut SendStream, value: &T) -> Result<(), FrameError> {
     let frame = encode_frame(value)?;
     stream.write_all(&frame).await.map_err(|e| FrameError::Broken(e.to_string()))
+}
+
+/// Writes the frames of a queue until it is closed. Frames that wait are written together, for fewer and
+/// fuller packets.
+pub async fn write_queued<T: Limited>(
+    stream: &mut SendStream,
+    queue: &mut mpsc::Receiver<T>,
+) -> Result<(), FrameError> {
+    const BATCH_BYTES: usize = 256 * 1024;
+    let mut buffer = vec![];
+    while let Some(first) = queue.recv().await {
+        append_frame(&mut buffer, &first)?;
+        while buffer.len() < BATCH_BYTES
+            && let Ok(next) = queue.try_recv()
+        {
+            append_frame(&mut buffer, &next)?;
+        }
+        stream.write_all(&buffer).await.map_err(|e| FrameError::Broken(e.to_string()))?;
+        buffer.clear();
+        buffer.shrink_to(2 * BATCH_BYTES);
+    }
+    Ok(())
 }

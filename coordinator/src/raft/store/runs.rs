@@ -42,6 +42,8 @@ pub(super) struct EntryRuns {
     first_indices: VecDeque<u64>,
     /// Runs that begin before this entry are obsolete.
     obsolete_below: u64,
+    /// The last run that was written. Its memory serves for the next one.
+    buffer: Vec<u8>,
 }
 
 impl EntryRuns {
@@ -83,8 +85,9 @@ impl EntryRuns {
 
     fn seal(&mut self, log: &mut LogTable<'_>, run: &mut Vec<RaftEntry>) -> Result<(), PersistError> {
         let Some(begin) = run.first().map(|entry| entry.index) else { return Ok(()) };
-        let sealed = record::write(&begin.to_be_bytes(), &EntryRun(std::mem::take(run)))?;
-        log.insert(begin, sealed.as_slice())?;
+        self.buffer.clear();
+        record::append(&mut self.buffer, &begin.to_be_bytes(), &EntryRun(std::mem::take(run)))?;
+        log.insert(begin, self.buffer.as_slice())?;
         self.first_indices.push_back(begin);
         Ok(())
     }

@@ -252,7 +252,8 @@ fn bind(term: Term, name: &str, uid: u128) -> Command {
             bypassed: vec![],
             despite: None,
             omitted: None,
-        },
+        }
+        .into(),
     }))
 }
 

@@ -20,6 +20,7 @@
 //! | 4 | 0.2.0 | grace periods of workloads and pools; records of stops; `cancel --now` |
 //! | | | access bindings, tokens, and the users of commands and workloads |
 //! | | | labels and other metadata of clients; changes of workloads |
+//! | 5 | 0.2.0 | compact scores in decisions; a write-ahead log in each replica's store |
 
 use std::fmt;
 
@@ -35,7 +36,7 @@ impl Level {
     /// The first level.
     pub const FIRST: Self = Self(1);
     /// The highest level that this release supports.
-    pub const LATEST: Self = Self(4);
+    pub const LATEST: Self = Self(5);
 }
 
 impl Default for Level {

@@ -128,7 +128,7 @@ pub(crate) fn make_plan(
                 term: state.term,
                 cluster,
                 placement,
-                decision,
+                decision: decision.into(),
             }),
             StepOutcome::Waits(reason) if plan.waiting.len() < limits.explained => {
                 plan.waiting.insert(entry.uid, pass.waiting(&reason));

@@ -80,7 +80,7 @@ impl World {
             term: self.0.state.term,
             cluster: cluster("eu-1"),
             placement: vec![placement],
-            decision: Decision::default(),
+            decision: Decision::default().into(),
         };
         self.0.apply(Command::Bind(Box::new(binding))).unwrap();
         self.0.report(name, AttemptState::Running);

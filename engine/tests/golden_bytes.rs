@@ -56,10 +56,10 @@ fn decision() -> Decision {
     let no_copy = Obstacle::NoCopy { data: imagenet(), size: DataSize(2 << 20), copies };
     let cordoned = Obstacle::Cordoned { since: UnixMs(5000), reason: "a new switch".into(), drained: true };
     let candidates = vec![
-        Candidate { cluster: cluster("eu-1"), obstacle: None, score: vec![term] },
-        Candidate { cluster: cluster("eu-2"), obstacle: Some(obstacle), score: vec![] },
-        Candidate { cluster: cluster("eu-3"), obstacle: Some(no_copy), score: vec![] },
-        Candidate { cluster: cluster("eu-4"), obstacle: Some(cordoned), score: vec![] },
+        Candidate::new(cluster("eu-1"), None).with_score(vec![term]),
+        Candidate::new(cluster("eu-2"), Some(obstacle)),
+        Candidate::new(cluster("eu-3"), Some(no_copy)),
+        Candidate::new(cluster("eu-4"), Some(cordoned)),
     ];
     let holders = vec![ReservationHolder { workload: key("big"), uid: Uid(9) }];
     Decision {
@@ -95,7 +95,7 @@ fn commands() -> Vec<(&'static str, Command)> {
         term: Term(3),
         cluster: cluster("eu-1"),
         placement: vec![placement.clone()],
-        decision: decision(),
+        decision: decision().into(),
     };
     let mut info = info("eu-1", "eu-west");
     info.prices.push(price("H100", 2500));
@@ -280,7 +280,7 @@ fn an_attempt_that_grew_and_is_to_shrink_has_these_bytes() {
             term,
             cluster: cluster("eu-1"),
             placement: vec![head, place(2)],
-            decision: decision(),
+            decision: decision().into(),
         })),
         Command::Report { cluster: cluster("eu-1"), report: report("a", 1, 2, AttemptState::Running) },
         Command::Grow(Box::new(Growth {

@@ -17,7 +17,7 @@ use record::Record;
 use crate::support::histories::History;
 use crate::support::operations::{draining, editing, lending, stretching};
 
-const LEVELS: [Level; 4] = [Level(1), Level(2), Level(3), Level(4)];
+const LEVELS: [Level; 5] = [Level(1), Level(2), Level(3), Level(4), Level(5)];
 /// The number of commands between two hashes.
 const EVERY: usize = 10;
 
@@ -78,6 +78,8 @@ fn write_the_latest_level() {
     for kind in kinds.iter().cycle().take(16) {
         let mut history = History::new();
         history.log = Some(vec![]);
+        // The planner's commands depend on the level.
+        history.accepted(Command::RaiseLevel { to: Level::LATEST }).unwrap();
         kind.new_tree(&mut runner).unwrap().current().iter().for_each(|op| history.step(op).unwrap());
         history.settle().unwrap();
         logs.extend(history.log);

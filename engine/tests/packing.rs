@@ -262,7 +262,7 @@ fn the_numbers_of_an_obstacle_are_those_of_the_fleet() {
     join(&mut state, "eu-1", 1);
     submit(&mut state, "a", batch(vec![group("w", 4, 8, 8, 8, &["H100"])]));
     let plan = plan(&state, &fleet.capacity, UnixMs(0), 10);
-    let obstacle = plan.waiting[&uid("a")].candidates[0].obstacle.clone().unwrap();
+    let obstacle = *plan.waiting[&uid("a")].candidates[0].obstacle.clone().unwrap();
     let expected = Obstacle::NoRoom {
         group: GroupName::new("w").unwrap(),
         each: resources(8, 8, 8),

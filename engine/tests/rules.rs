@@ -77,7 +77,7 @@ fn a_binding_to_a_node_on_which_it_failed_lately_is_refused_unless_the_planner_s
     apply(&mut state, Command::Report { cluster: cluster("eu-1"), report: failed });
     let again = |attempt, despite| {
         let mut again = Binding { attempt: AttemptNumber(attempt), ..first.clone() };
-        again.decision.despite = despite;
+        std::sync::Arc::make_mut(&mut again.decision).despite = despite;
         Command::Bind(Box::new(again))
     };
     let avoided =

@@ -106,7 +106,7 @@ fn candidates(candidates: &[Candidate], first: Option<&str>) -> Markup {
                                 @match &candidate.obstacle {
                                     Some(obstacle) => { (obstacle) }
                                     None => {
-                                        span.terms { @for term in &candidate.score { span.term { (term) } } }
+                                        span.terms { @for term in candidate.score() { span.term { (term) } } }
                                     }
                                 }
                             }

@@ -108,7 +108,7 @@ impl Veil {
 }
 
 fn ahead(candidates: &[Candidate]) -> impl Iterator<Item = &String> {
-    candidates.iter().filter_map(|candidate| match &candidate.obstacle {
+    candidates.iter().filter_map(|candidate| match candidate.obstacle.as_deref() {
         Some(Obstacle::BehindOthers { first, .. }) => Some(first),
         _ => None,
     })

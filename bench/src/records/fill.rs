@@ -140,7 +140,7 @@ fn bind(number: usize, spec: &WorkloadSpec, term: Term) -> Command {
         term,
         cluster,
         placement: placement.collect(),
-        decision: Decision::default(),
+        decision: Decision::default().into(),
     }))
 }
 

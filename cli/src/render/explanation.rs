@@ -72,7 +72,7 @@ fn cause(cause: &WaitCause) -> String {
 fn obstacles(candidates: &[&Candidate]) -> Table {
     let mut table = Table::new(&["CLUSTER", "#NEEDS", "#FITS", "#BUSY", "#GHOSTS", "#SICK", "#OTHERS", "WHY NOT"]);
     for candidate in candidates {
-        let numbers: [Option<u32>; 6] = match &candidate.obstacle {
+        let numbers: [Option<u32>; 6] = match candidate.obstacle.as_deref() {
             Some(Obstacle::NoRoom {
                 needs,
                 fits,
@@ -108,7 +108,7 @@ fn decision_text(decision: &Decision, out: &Out) -> String {
     let mut table = Table::new(&["#RANK", "CLUSTER", "SCORE (LOWER IS BETTER, FIRST TERM COUNTS MOST)"]);
     let (able, unable): (Vec<_>, Vec<_>) = decision.candidates.iter().partition(|c| c.obstacle.is_none());
     for (i, candidate) in able.iter().enumerate() {
-        let terms: Vec<String> = candidate.score.iter().map(ToString::to_string).collect();
+        let terms: Vec<String> = candidate.score().map(|term| term.to_string()).collect();
         let tone = if i == 0 { Tone::Good } else { Tone::Plain };
         table.row(vec![
             cell(i + 1),

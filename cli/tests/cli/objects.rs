@@ -74,7 +74,7 @@ fn candidate(cluster: &str, obstacle: Option<Obstacle>, score: &[(&str, i64, &st
         value: *value,
         unit: (*unit).into(),
     };
-    Candidate { cluster: cluster.parse().unwrap(), obstacle, score: score.iter().map(term).collect() }
+    Candidate::new(cluster.parse().unwrap(), obstacle).with_score(score.iter().map(term).collect())
 }
 
 /// Returns the explanation of a queued workload.

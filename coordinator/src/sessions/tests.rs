@@ -379,7 +379,7 @@ fn fenced() -> (State, AttemptId) {
         term: Term(3),
         cluster: cluster(),
         placement: vec![GroupPlacement { group, each, sku: None, nodes }],
-        decision: engine::reasons::Decision::default(),
+        decision: engine::reasons::Decision::default().into(),
     };
     let mut info = info(&cluster());
     info.frameworks.push(Framework::Batch);

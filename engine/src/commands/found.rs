@@ -120,7 +120,7 @@ impl CommandContext<'_> {
                 return;
             }
             // Reports do not contain the nodes of an attempt.
-            let (placement, decision) = (vec![], Decision::default());
+            let (placement, decision) = (vec![], Decision::default().into());
             workload.begin(Attempt::begun(number, cluster.clone(), (incarnation, launch), placement, decision, now));
             workload.enter(
                 LifecycleEvent::Bind,

@@ -261,7 +261,7 @@ pub enum Command {
     },
     /// A command of the next release, for tests of upgrades.
     #[cfg(feature = "planted")]
-    #[n(1000, level = 5)]
+    #[n(1000, level = 6)]
     Rehearse {
         /// By how much it raises the counter.
         by: u64,
@@ -402,7 +402,7 @@ pub struct Binding {
     /// The nodes of each group. All groups must be complete.
     pub placement: Vec<GroupPlacement>,
     /// Why the planner chose this placement.
-    pub decision: Decision,
+    pub decision: Arc<Decision>,
 }
 
 /// Attempts that end or give up members for a waiting gang. Either all of them do, or none.

@@ -38,11 +38,14 @@ impl NamedClusters {
     /// Returns the decision for a cluster, which is the first candidate.
     pub(crate) fn decision(self, chosen: &TargetCluster<'_>, mut candidates: Vec<Candidate>) -> Decision {
         if self.level < Level(3) {
-            for obstacle in candidates.iter_mut().filter_map(|candidate| candidate.obstacle.as_mut()) {
+            for obstacle in candidates.iter_mut().filter_map(|candidate| candidate.obstacle.as_deref_mut()) {
                 if let Obstacle::TooSmall { excluded, .. } | Obstacle::NoRoom { excluded, .. } = obstacle {
                     *excluded = None;
                 }
             }
+        }
+        if self.level < Level(5) {
+            candidates.iter_mut().for_each(Candidate::spell_out);
         }
         Decision {
             candidates,

@@ -29,7 +29,7 @@ pub(crate) struct FeasibleCluster {
 impl FeasibleCluster {
     /// Returns it as a reason of a decision.
     pub(crate) fn candidate(&self) -> Candidate {
-        Candidate { cluster: self.cluster.clone(), obstacle: None, score: self.score.terms() }
+        Candidate::feasible(self.cluster.clone(), self.score.terms())
     }
 }
 
@@ -206,9 +206,5 @@ fn placement(target: &TargetCluster<'_>, need: &GroupNeed, assignment: &GroupAss
 
 /// Returns the infeasible clusters with their obstacles, as reasons of a decision.
 pub(crate) fn obstacles(infeasible: &[InfeasibleCluster]) -> impl Iterator<Item = Candidate> + '_ {
-    infeasible.iter().map(|InfeasibleCluster { cluster, obstacle, .. }| Candidate {
-        cluster: cluster.clone(),
-        obstacle: Some(obstacle.clone()),
-        score: vec![],
-    })
+    infeasible.iter().map(|cluster| Candidate::new(cluster.cluster.clone(), Some(cluster.obstacle.clone())))
 }

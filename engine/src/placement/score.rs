@@ -8,7 +8,7 @@ use super::clusters::{ModelOrder, TargetCluster, activity};
 use super::fit::GroupAssignment;
 use super::requirements::{Requirements, data_step};
 use super::waste::Waste;
-use crate::state::reasons::ScoreTerm;
+use crate::state::reasons::Criterion;
 
 /// How good a placement is. The lowest score is best, and an earlier field outweighs all later
 /// ones.
@@ -90,32 +90,31 @@ impl Score {
     }
 
     /// Returns the score as reasons, the most important first.
-    pub(crate) fn terms(&self) -> Vec<ScoreTerm> {
-        let term = |name: &str, value: i64, unit: &str| ScoreTerm { name: name.into(), value, unit: unit.into() };
-        let count = |name, value: u64, unit| term(name, i64::try_from(value).unwrap_or(i64::MAX), unit);
-        let milli = |micro: i64| micro.div_euclid(1000);
+    pub(crate) fn terms(&self) -> Vec<(Criterion, i64)> {
+        let count = |criterion, value: u64| Some((criterion, i64::try_from(value).unwrap_or(i64::MAX)));
+        let if_any = |criterion, value: u64| count(criterion, value).filter(|_| value > 0);
+        let waste = |criterion, micro: i64| Some((criterion, micro.div_euclid(1000)));
+        let part = |criterion, micro: i64| waste(criterion, micro).filter(|(_, milli)| *milli != 0);
         let Waste { pieces, starved, fragments, claimed } = self.kinds;
-        let kinds = [
-            ("wasted-pieces", pieces),
-            ("wasted-starved-of-cpu", starved),
-            ("wasted-fragments", fragments),
-            ("wasted-claimed", claimed),
-        ];
-        let kinds = kinds.into_iter().filter(|(_, micro)| milli(*micro) != 0);
-        let kinds = kinds.map(|(kind, micro)| term(kind, milli(micro), "gpu-milli"));
         let terms = [
-            (self.cluster > 0).then(|| count("cluster", self.cluster, "")),
-            self.remote_data.map(|data| count("data-elsewhere", data.0 / 1024, "Gi")),
-            Some(count("region", self.region, "")),
-            (self.zone > 0).then(|| count("zone", self.zone, "")),
-            Some(count("model", self.model, "")),
-            Some(count("cpu-on-gpu-nodes", self.cpu_on_gpu, "members")),
-            (self.beside_faults > 0).then(|| count("beside-faults", self.beside_faults, "members")),
-            Some(term("wasted", milli(self.wasted * WASTE_STEP), "gpu-milli")),
-            Some(count("cost", self.cost, "milli/h")),
+            if_any(Criterion::Cluster, self.cluster),
+            self.remote_data.and_then(|data| count(Criterion::DataElsewhere, data.0 / 1024)),
+            count(Criterion::Region, self.region),
+            if_any(Criterion::Zone, self.zone),
+            count(Criterion::Model, self.model),
+            count(Criterion::CpuOnGpuNodes, self.cpu_on_gpu),
+            if_any(Criterion::BesideFaults, self.beside_faults),
+            waste(Criterion::Wasted, self.wasted * WASTE_STEP),
+            count(Criterion::Cost, self.cost),
+            part(Criterion::WastedPieces, pieces),
+            part(Criterion::WastedStarvedOfCpu, starved),
+            part(Criterion::WastedFragments, fragments),
+            part(Criterion::WastedClaimed, claimed),
+            if_any(Criterion::Contention, 25 * u64::from(self.contention)),
         ];
-        let contention = (self.contention > 0).then(|| term("contention", 25 * i64::from(self.contention), "%"));
-        terms.into_iter().flatten().chain(kinds).chain(contention).collect()
+        let mut present = Vec::with_capacity(terms.iter().flatten().count());
+        present.extend(terms.into_iter().flatten());
+        present
     }
 }
 

@@ -364,7 +364,7 @@ fn every_cure(waiting: &Waiting, now: UnixMs) -> Vec<String> {
         WaitCause::BeingPlaced => vec![],
         WaitCause::BehindOthers { first, .. } => {
             let mut cures = vec![format!("{first}, which is ahead of it, starts or is cancelled")];
-            let until = waiting.candidates.iter().filter_map(|c| match &c.obstacle {
+            let until = waiting.candidates.iter().filter_map(|c| match c.obstacle.as_deref() {
                 Some(Obstacle::BehindOthers { until, .. }) => *until,
                 _ => None,
             });
@@ -440,7 +440,7 @@ fn quota_cure(short: &Shortfall) -> String {
 
 fn cure(candidate: &Candidate, now: UnixMs) -> Option<String> {
     let cluster = &candidate.cluster;
-    Some(match candidate.obstacle.as_ref()? {
+    Some(match candidate.obstacle.as_deref()? {
         Obstacle::ClusterLost { .. } => format!("contact with {cluster} is restored"),
         Obstacle::NoCapacityYet => format!("{cluster} reports its capacity"),
         Obstacle::StaleCapacity { .. } => format!("{cluster} reports its current capacity"),

@@ -137,7 +137,7 @@ fn evaluate_all(
                 .or_else(|| too_small(&mut target, gang, &shapes))
         });
         let obstacle = Some(obstacle.filter(is_permanent)?);
-        candidates.push(Candidate { cluster: name.clone(), obstacle, score: vec![] });
+        candidates.push(Candidate::new(name.clone(), obstacle));
     }
     Some(candidates)
 }

@@ -78,14 +78,14 @@ impl Attempt {
         cluster: ClusterName,
         (incarnation, launch): (Incarnation, CommandNumber),
         placement: Vec<GroupPlacement>,
-        decision: Decision,
+        decision: Arc<Decision>,
         now: UnixMs,
     ) -> Self {
         Self {
             number,
             cluster,
             placement,
-            decision: Arc::new(decision),
+            decision,
             incarnation,
             launch,
             stop: None,

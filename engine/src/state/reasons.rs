@@ -1,6 +1,7 @@
 //! Explanations of decisions, as types with numbers. `text` turns them into sentences where a
 //! person reads them.
 
+mod candidate;
 mod grouped;
 mod text;
 
@@ -15,11 +16,12 @@ use protocol::sku::Sku;
 use protocol::workload::{Framework, Spread};
 use record::Record;
 use serde::{Deserialize, Serialize};
-use smol_str::SmolStr;
 
 use crate::lifecycle::Phase;
 use crate::state::{Avoided, UnmetDependency, Workload};
 
+pub(crate) use candidate::Criterion;
+pub use candidate::{Candidate, ScoreTerm};
 pub use grouped::Grouped;
 pub use text::state_text;
 
@@ -72,30 +74,6 @@ impl ReservationHolder {
     pub(crate) fn of(workload: &Workload) -> Self {
         Self { workload: workload.key.clone(), uid: workload.uid }
     }
-}
-
-/// The evaluation of one cluster for one workload.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
-#[serde(rename_all = "camelCase")]
-pub struct Candidate {
-    /// The cluster.
-    pub cluster: ClusterName,
-    /// The first condition that failed; `None` if the cluster is feasible.
-    pub obstacle: Option<Obstacle>,
-    /// Its score, the most important term first; empty if it is infeasible.
-    pub score: Vec<ScoreTerm>,
-}
-
-/// One term of a score: lower is better.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
-#[serde(rename_all = "camelCase")]
-pub struct ScoreTerm {
-    /// The criterion, such as `region` or `cost`.
-    pub name: SmolStr,
-    /// The value; lower is better.
-    pub value: i64,
-    /// Its unit, such as `milli/h`; empty if it is only a rank.
-    pub unit: SmolStr,
 }
 
 /// The first condition that makes a cluster infeasible for a gang.

@@ -78,11 +78,11 @@ impl CureRun {
             WaitCause::Quota(short) => self.extend_quota(short),
             WaitCause::NoClusters => self.add_cluster().map(|()| "cluster"),
             WaitCause::NoRoom | WaitCause::BehindOthers { .. } | WaitCause::Impossible => {
-                let lacking = why.candidates.iter().find_map(|c| match &c.obstacle {
+                let lacking = why.candidates.iter().find_map(|c| match c.obstacle.as_deref() {
                     Some(Obstacle::NoCopy { data, .. }) => Some(data.clone()),
                     _ => None,
                 });
-                let short = why.candidates.iter().find_map(|c| match &c.obstacle {
+                let short = why.candidates.iter().find_map(|c| match c.obstacle.as_deref() {
                     Some(Obstacle::BeyondEntitlement(short)) => Some(short.clone()),
                     _ => None,
                 });

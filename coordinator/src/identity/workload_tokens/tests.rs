@@ -82,7 +82,7 @@ fn state() -> State {
         term: Term(1),
         cluster: eu(),
         placement: vec![GroupPlacement { group: GroupName::new("w").unwrap(), each, sku: None, nodes }],
-        decision: Decision::default(),
+        decision: Decision::default().into(),
     };
     let join = |name: ClusterName| Command::Join {
         info: info(name),

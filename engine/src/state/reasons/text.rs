@@ -216,7 +216,7 @@ impl fmt::Display for Candidate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.obstacle {
             Some(obstacle) => write!(f, "{}: {obstacle}", self.cluster),
-            None => write!(f, "{}: {}", self.cluster, list(&self.score, ", ")),
+            None => write!(f, "{}: {}", self.cluster, list(&self.score().collect::<Vec<_>>(), ", ")),
         }
     }
 }

@@ -1,0 +1,131 @@
+//! The evaluation of one cluster for one workload. Scores are most of what a binding stores, so they have
+//! numbers in place of names. Clients get the names.
+
+use protocol::ids::ClusterName;
+use record::Record;
+use serde::ser::SerializeStruct;
+use serde::{Deserialize, Serialize, Serializer};
+use smol_str::SmolStr;
+
+use super::Obstacle;
+
+/// The evaluation of one cluster for one workload.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Record)]
+pub struct Candidate {
+    /// The cluster.
+    pub cluster: ClusterName,
+    /// The first condition that failed; `None` if the cluster is feasible.
+    pub obstacle: Option<Box<Obstacle>>,
+    /// The score as clients get it, and as it is stored below feature level 5.
+    score: Vec<ScoreTerm>,
+    /// The score in all other cases.
+    #[serde(skip)]
+    #[n(3, default, level = 5)]
+    compact_score: Vec<(Criterion, i64)>,
+}
+
+impl Candidate {
+    /// Creates a candidate without a score.
+    pub fn new(cluster: ClusterName, obstacle: Option<Obstacle>) -> Self {
+        Self { cluster, obstacle: obstacle.map(Box::new), score: vec![], compact_score: vec![] }
+    }
+
+    pub(crate) fn feasible(cluster: ClusterName, compact_score: Vec<(Criterion, i64)>) -> Self {
+        Self { compact_score, ..Self::new(cluster, None) }
+    }
+
+    /// Gives it a score with names.
+    pub fn with_score(self, score: Vec<ScoreTerm>) -> Self {
+        Self { score, compact_score: vec![], ..self }
+    }
+
+    /// Returns its score, the most important term first; empty if it is infeasible.
+    pub fn score(&self) -> impl Iterator<Item = ScoreTerm> + '_ {
+        self.score.iter().cloned().chain(self.compact_score.iter().map(|(criterion, value)| criterion.term(*value)))
+    }
+
+    /// Stores its score with names, which replicas below feature level 5 require.
+    pub(crate) fn spell_out(&mut self) {
+        (self.score, self.compact_score) = (self.score().collect(), vec![]);
+    }
+}
+
+impl Serialize for Candidate {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut fields = serializer.serialize_struct("Candidate", 3)?;
+        fields.serialize_field("cluster", &self.cluster)?;
+        fields.serialize_field("obstacle", &self.obstacle)?;
+        fields.serialize_field("score", &self.score().collect::<Vec<_>>())?;
+        fields.end()
+    }
+}
+
+/// One term of a score: lower is better.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
+pub struct ScoreTerm {
+    /// The criterion, such as `region` or `cost`.
+    pub name: SmolStr,
+    /// The value; lower is better.
+    pub value: i64,
+    /// Its unit, such as `milli/h`; empty if it is only a rank.
+    pub unit: SmolStr,
+}
+
+/// What a term of a score measures. `placement::score` describes each.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Record)]
+pub(crate) enum Criterion {
+    Cluster,
+    DataElsewhere,
+    Region,
+    Zone,
+    Model,
+    CpuOnGpuNodes,
+    BesideFaults,
+    Wasted,
+    Cost,
+    WastedPieces,
+    WastedStarvedOfCpu,
+    WastedFragments,
+    WastedClaimed,
+    Contention,
+}
+
+impl Criterion {
+    fn term(self, value: i64) -> ScoreTerm {
+        let (name, unit) = match self {
+            Self::Cluster => ("cluster", ""),
+            Self::DataElsewhere => ("data-elsewhere", "Gi"),
+            Self::Region => ("region", ""),
+            Self::Zone => ("zone", ""),
+            Self::Model => ("model", ""),
+            Self::CpuOnGpuNodes => ("cpu-on-gpu-nodes", "members"),
+            Self::BesideFaults => ("beside-faults", "members"),
+            Self::Wasted => ("wasted", "gpu-milli"),
+            Self::Cost => ("cost", "milli/h"),
+            Self::WastedPieces => ("wasted-pieces", "gpu-milli"),
+            Self::WastedStarvedOfCpu => ("wasted-starved-of-cpu", "gpu-milli"),
+            Self::WastedFragments => ("wasted-fragments", "gpu-milli"),
+            Self::WastedClaimed => ("wasted-claimed", "gpu-milli"),
+            Self::Contention => ("contention", "%"),
+        };
+        ScoreTerm { name: SmolStr::new_static(name), value, unit: SmolStr::new_static(unit) }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_forms_of_a_score_look_the_same_and_only_the_compact_one_needs_level_5() {
+        let compact = Candidate::feasible("eu".parse().unwrap(), vec![(Criterion::Region, 0), (Criterion::Cost, 25)]);
+        let mut named = compact.clone();
+        named.spell_out();
+        assert_eq!([record::level::of(&compact), record::level::of(&named)], [5, 0]);
+        assert_eq!([compact.to_string(), named.to_string()], ["eu: region 0, cost 25 milli/h"; 2]);
+        let json = serde_json::to_string(&compact).unwrap();
+        assert_eq!(json, serde_json::to_string(&named).unwrap());
+        assert_eq!(serde_json::from_str::<Candidate>(&json).unwrap(), named);
+    }
+}

@@ -30,7 +30,7 @@ const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
 const NAMED: [TableDefinition<'_, &str, &[u8]>; 2] = [TableDefinition::new("state"), TableDefinition::new("snapshot")];
 /// By place and number; since format 18.
 const CHUNKS: TableDefinition<'_, (u64, u32), &[u8]> = TableDefinition::new("chunks");
-const FORMATS: [u32; 3] = [16, 17, 18];
+const FORMATS: [u32; 4] = [16, 17, 18, 19];
 
 fn place(format: u32, kind: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/stored/format-{format}.{kind}"))
@@ -44,7 +44,7 @@ fn now(ms: u64) -> Now {
 fn open(dir: &Path) -> Replica {
     let config = DriverConfig { election_timeout: ElectionTimeout::Fixed(12), ..DriverConfig::new(ME, vec![ME]) };
     let driver = Driver::open(config, Store::open_dir(dir, ME).unwrap()).unwrap();
-    let settings = Settings { snapshot_every: 12, keep_entries: 3, ..Settings::new(ME, 1) };
+    let settings = Settings { snapshot_every: 12, keep_entries: 3, wal_bytes: 16 * 1024, ..Settings::new(ME, 1) };
     let mut replica = Replica::open(settings, driver).unwrap();
     for tick in 1..60 {
         replica.handle(now(tick), Input::Tick).unwrap();
@@ -89,7 +89,7 @@ fn bytes(hex: &str) -> Vec<u8> {
     (0..hex.len() / 2).map(|at| u8::from_str_radix(&hex[2 * at..2 * at + 2], 16).unwrap()).collect()
 }
 
-/// Returns the content of a store's tables, one record per line.
+/// Returns the content of a store's tables, one record per line, and that of its write-ahead log.
 fn tables(file: &Path) -> String {
     let database = Database::open(file).unwrap();
     let read = database.begin_read().unwrap();
@@ -109,6 +109,7 @@ fn tables(file: &Path) -> String {
             writeln!(text, "{}\t{}\t{}", redb::TableHandle::name(&table), key.value(), hex(value.value())).unwrap();
         }
     }
+    writeln!(text, "wal\t\t{}", hex(&std::fs::read(file.with_extension("wal")).unwrap())).unwrap();
     text
 }
 
@@ -120,6 +121,10 @@ fn restore(text: &str, file: &Path) {
     for line in text.lines() {
         let [table, key, value]: [&str; 3] = line.split('\t').collect::<Vec<_>>().try_into().unwrap();
         let value = bytes(value);
+        if table == "wal" {
+            std::fs::write(file.with_extension("wal"), value).unwrap();
+            continue;
+        }
         if table == "chunks" {
             let (place, number) = key.split_once('/').unwrap();
             let key: (u64, u32) = (place.parse().unwrap(), number.parse().unwrap());
@@ -150,6 +155,25 @@ fn every_format_opens_and_holds_what_was_in_it() {
             assert!(has(&now, &before), "format {format} held {before:#}\nand now {now:#}");
         }
     }
+}
+
+#[test]
+fn a_store_keeps_format_18_until_the_upgrade_is_finished() {
+    let (dir, level) = (tempfile::tempdir().unwrap(), Command::RaiseLevel { to: engine::Level(5) });
+    let file = dir.path().join("raft.redb");
+    restore(&std::fs::read_to_string(place(18, "tables")).unwrap(), &file);
+    let has_format = |format: u32| {
+        tables(&file).lines().any(|line| line.starts_with("state\tformat") && line.ends_with(&format!("{format:08x}")))
+    };
+    drop(open(dir.path()));
+    assert!(has_format(18));
+    let mut replica = open(dir.path());
+    for (number, command) in [(1, level), (2, submit("later", 9 << 70, batch(json!({}))))] {
+        replica.handle(now(100), Input::Propose(RequestId(number), command)).unwrap();
+        replica.flush(now(100)).unwrap();
+    }
+    drop(replica);
+    assert!(has_format(19));
 }
 
 #[test]
@@ -206,10 +230,19 @@ fn write_the_present_format() {
         let outputs = replica.flush(now).unwrap();
         let done = outputs.iter().any(|output| matches!(output, Output::Proposed(_, Ok(_))));
         assert!(done, "{said}: {outputs:?}");
+        for output in outputs {
+            if let Output::Encode(encoding) = output {
+                replica.handle(now, Input::Encoded(encoding.run())).unwrap();
+            }
+        }
     }
     let shown = shown(replica.state());
-    drop(replica);
-    std::fs::write(place(FORMAT, "tables"), tables(&dir.path().join("raft.redb"))).unwrap();
+    // The files are copied while the store is open, because closing it empties the write-ahead log.
+    let copy = tempfile::tempdir().unwrap();
+    for file in ["raft.redb", "raft.wal"] {
+        std::fs::copy(dir.path().join(file), copy.path().join(file)).unwrap();
+    }
+    std::fs::write(place(FORMAT, "tables"), tables(&copy.path().join("raft.redb"))).unwrap();
     std::fs::write(place(FORMAT, "json"), format!("{shown:#}\n")).unwrap();
 }
 

@@ -4,12 +4,17 @@
 //! present, sector by sector and in any order. The caller decides about each piece; a seeded
 //! decision reproduces the same crash. A crash can be armed for the n-th change of the disk, so
 //! that a test can cover every boundary within a commit.
+//!
+//! A disk has two files, for a database and its write-ahead log. They crash together, but each has
+//! to be synced by itself.
 
 use std::fmt;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use redb::StorageBackend;
+
+use super::store::StoreFiles;
 
 /// The number of bytes that a disk writes completely or not at all, except for [`Fate::Torn`].
 pub const SECTOR_BYTES: usize = 512;
@@ -52,28 +57,38 @@ enum ArmedFault {
     Error { at: u64 },
 }
 
+/// The contents of both files.
+type Contents = [Vec<u8>; 2];
+
 #[derive(Default)]
 struct DiskState {
-    durable: Vec<u8>,
-    visible: Vec<u8>,
-    unsynced: Vec<DiskChange>,
+    durable: Contents,
+    visible: Contents,
+    /// Each change with its file.
+    unsynced: Vec<(usize, DiskChange)>,
     changes: u64,
     syncs: u64,
     written: u64,
     armed: Option<ArmedFault>,
     crashed: bool,
     /// The content that a crash leaves, if syncs are ignored.
-    outdated: Option<Vec<u8>>,
+    outdated: Option<Contents>,
 }
 
-/// A simulated disk. Clones refer to the same disk.
+/// A simulated disk. Clones refer to the same disk. As a [`StorageBackend`] it is its first file.
 #[derive(Clone, Default)]
-pub struct SimDisk(Arc<Mutex<DiskState>>);
+pub struct SimDisk {
+    state: Arc<Mutex<DiskState>>,
+    file: usize,
+}
 
 impl fmt::Debug for SimDisk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let state = self.state();
-        f.debug_struct("SimDisk").field("len", &state.visible.len()).field("crashed", &state.crashed).finish()
+        f.debug_struct("SimDisk")
+            .field("len", &state.visible[self.file].len())
+            .field("crashed", &state.crashed)
+            .finish()
     }
 }
 
@@ -85,7 +100,7 @@ impl SimDisk {
 
     fn state(&self) -> MutexGuard<'_, DiskState> {
         // If a test panics while it has the lock, its own message must remain visible.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the number of changes so far: writes, changes of the length, and syncs.
@@ -150,13 +165,14 @@ impl SimDisk {
             disk.ignore_syncs();
             return disk;
         }
-        let mut bytes = state.durable.clone();
-        for (number, change) in state.unsynced.iter().enumerate() {
+        let mut files = state.durable.clone();
+        for (number, (file, change)) in state.unsynced.iter().enumerate() {
+            let bytes = &mut files[*file];
             match change {
                 DiskChange::SetLen(len) => {
                     let piece = Piece { change: number, offset: *len, bytes: 0 };
                     if chooser(piece) == Fate::Kept {
-                        resize(&mut bytes, *len);
+                        resize(bytes, *len);
                     }
                 }
                 DiskChange::Write { offset, data } => {
@@ -166,21 +182,22 @@ impl SimDisk {
                             Fate::Lost => 0,
                             Fate::Torn(first) => first.min(sector.len()),
                         };
-                        put(&mut bytes, at, &sector[..keep]);
+                        put(bytes, at, &sector[..keep]);
                     }
                 }
             }
         }
-        SimDisk::with(bytes)
+        SimDisk::with(files)
     }
 
     /// Returns another disk with the same bytes, all of them synced.
     pub fn copy(&self) -> SimDisk {
-        SimDisk::with(self.bytes())
+        SimDisk::with(self.state().visible.clone())
     }
 
-    fn with(bytes: Vec<u8>) -> SimDisk {
-        SimDisk(Arc::new(Mutex::new(DiskState { visible: bytes.clone(), durable: bytes, ..DiskState::default() })))
+    fn with(files: Contents) -> SimDisk {
+        let state = DiskState { visible: files.clone(), durable: files, ..DiskState::default() };
+        SimDisk { state: Arc::new(Mutex::new(state)), file: 0 }
     }
 
     /// Returns the disk after the process was killed while the machine continued: it has everything
@@ -189,19 +206,20 @@ impl SimDisk {
         self.after_crash(|_| Fate::Kept)
     }
 
-    /// Flips one bit, as ageing media do.
+    /// Flips one bit of [`Self::bytes`], as ageing media do.
     pub fn flip_bit(&self, offset: u64, bit: u8) {
         let mut state = self.state();
-        let at = offset as usize;
-        state.visible[at] ^= 1 << (bit % 8);
-        if at < state.durable.len() {
-            state.durable[at] ^= 1 << (bit % 8);
+        let in_second = (offset as usize).checked_sub(state.visible[0].len());
+        let (file, at) = in_second.map_or((0, offset as usize), |at| (1, at));
+        state.visible[file][at] ^= 1 << (bit % 8);
+        if let Some(byte) = state.durable[file].get_mut(at) {
+            *byte ^= 1 << (bit % 8);
         }
     }
 
-    /// Returns the content as a reader would see it.
+    /// Returns the contents of both files, one after the other, as a reader would see them.
     pub fn bytes(&self) -> Vec<u8> {
-        self.state().visible.clone()
+        self.state().visible.concat()
     }
 
     /// Locks the disk for a change. Returns true if the disk crashes with it, or an armed error.
@@ -254,10 +272,18 @@ fn sectors(offset: u64, data: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
     std::iter::once((offset, head)).chain(rest)
 }
 
+impl StoreFiles for SimDisk {
+    type File = Self;
+
+    fn database_and_wal(self) -> (Self, Self) {
+        (self.clone(), Self { file: 1, ..self })
+    }
+}
+
 impl StorageBackend for SimDisk {
     fn len(&self) -> io::Result<u64> {
         let state = self.state();
-        if state.crashed { Err(crashed()) } else { Ok(state.visible.len() as u64) }
+        if state.crashed { Err(crashed()) } else { Ok(state.visible[self.file].len() as u64) }
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
@@ -266,15 +292,15 @@ impl StorageBackend for SimDisk {
             return Err(crashed());
         }
         let start = offset as usize;
-        let from = state.visible.get(start..start + out.len()).ok_or(io::ErrorKind::UnexpectedEof)?;
+        let from = state.visible[self.file].get(start..start + out.len()).ok_or(io::ErrorKind::UnexpectedEof)?;
         out.copy_from_slice(from);
         Ok(())
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         let (mut state, strikes) = self.change()?;
-        resize(&mut state.visible, len);
-        state.unsynced.push(DiskChange::SetLen(len));
+        resize(&mut state.visible[self.file], len);
+        state.unsynced.push((self.file, DiskChange::SetLen(len)));
         if strikes { Err(crashed()) } else { Ok(()) }
     }
 
@@ -285,10 +311,10 @@ impl StorageBackend for SimDisk {
         }
         state.syncs += 1;
         let DiskState { durable, unsynced, syncs, outdated, .. } = &mut *state;
-        for change in unsynced.drain(..) {
+        for (file, change) in unsynced.extract_if(.., |(file, _)| *file == self.file) {
             match change {
-                DiskChange::SetLen(len) => resize(durable, len),
-                DiskChange::Write { offset, data } => put(durable, offset, &data),
+                DiskChange::SetLen(len) => resize(&mut durable[file], len),
+                DiskChange::Write { offset, data } => put(&mut durable[file], offset, &data),
             }
         }
         if let Some(outdated) = outdated.as_mut().filter(|_| syncs.is_multiple_of(IGNORED_SYNCS)) {
@@ -299,9 +325,9 @@ impl StorageBackend for SimDisk {
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let (mut state, strikes) = self.change()?;
-        put(&mut state.visible, offset, data);
+        put(&mut state.visible[self.file], offset, data);
         state.written += data.len() as u64;
-        state.unsynced.push(DiskChange::Write { offset, data: data.to_vec() });
+        state.unsynced.push((self.file, DiskChange::Write { offset, data: data.to_vec() }));
         if strikes { Err(crashed()) } else { Ok(()) }
     }
 }
@@ -347,6 +373,15 @@ mod tests {
         assert_eq!(&after.bytes()[..6], b"struck");
         after.sync_data().unwrap();
         assert!(disk.write(0, b"x").is_err());
+    }
+
+    #[test]
+    fn a_sync_covers_only_its_own_file() {
+        let (database, wal) = SimDisk::new().database_and_wal();
+        database.write(0, b"lost").unwrap();
+        wal.write(0, b"synced").unwrap();
+        wal.sync_data().unwrap();
+        assert_eq!(database.after_crash(|_| Fate::Lost).bytes(), b"synced");
     }
 
     #[test]

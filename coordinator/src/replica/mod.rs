@@ -129,6 +129,8 @@ pub struct Settings {
     pub keep_entries: u64,
     /// The size of a snapshot's chunks, in bytes.
     pub chunk_bytes: usize,
+    /// The size of a new write-ahead log, in bytes.
+    pub wal_bytes: u64,
     /// The duration of a cluster's lease, in ms.
     pub lease_ms: u64,
     /// Fences pass this many times faster than specifications say. It is 1 except in simulations,
@@ -162,6 +164,7 @@ impl Settings {
             storage_limits: StorageLimits::default(),
             release: Release { version: env!("CARGO_PKG_VERSION").into(), level: Level::LATEST },
             chunk_bytes: MAX_CHUNK_BYTES,
+            wal_bytes: 4 * 1024 * 1024,
         }
     }
 }
@@ -418,6 +421,10 @@ impl Replica {
     ) -> Result<Vec<Output>, Fatal> {
         let now = self.with_log_time(now);
         while self.ready(now, send)? {}
+        // Releases before this level can't read a WAL, and a downgrade to them is possible until it is in force.
+        if self.state.level >= Level(5) {
+            self.driver.enable_wal(self.settings.wal_bytes);
+        }
         self.plan_if_due(now);
         self.snapshot_if_due();
         self.status.snapshot = LogIndex(self.driver.store().snapshot_index());

@@ -87,6 +87,8 @@ impl ReplicaProcess {
                 snapshot_every: chosen.snapshot_every,
                 keep_entries: chosen.keep_entries,
                 chunk_bytes: chosen.chunk_bytes,
+                // Each replica has another size. All fill up many times in a run.
+                wal_bytes: 8192 << place,
                 reclaim_after_ms: chosen.reclaim_after_ms,
                 kept_ended: chosen.kept_ended,
                 lease_ms: chosen.lease_ms,

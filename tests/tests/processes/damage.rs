@@ -13,7 +13,11 @@ use super::program::Program;
 use crate::TestResult;
 
 const WORKLOADS: usize = 30;
-const LOG: &str = "raft.redb";
+/// The files of a log store.
+const FILES: [&str; 2] = ["raft.redb", "raft.wal"];
+
+/// The contents of [`FILES`].
+type Contents = [Vec<u8>; 2];
 
 /// The result of a start with a damaged log.
 #[derive(Debug, PartialEq, Eq)]
@@ -23,7 +27,7 @@ enum Start {
 }
 
 /// Starts a single coordinator with acknowledged, queued workloads, and then stops or kills it.
-fn used(test_env: &TestEnvironment, closed: bool) -> anyhow::Result<(Federation<'_>, Vec<u8>)> {
+fn used(test_env: &TestEnvironment, closed: bool) -> anyhow::Result<(Federation<'_>, Contents)> {
     let mut federation = Federation::prepare(test_env, 1)?;
     federation.start_coordinator(1)?;
     for n in 0..WORKLOADS {
@@ -33,14 +37,15 @@ fn used(test_env: &TestEnvironment, closed: bool) -> anyhow::Result<(Federation<
         true => federation.coordinator(1)?.terminate().map(drop)?,
         false => federation.kill_coordinator(1),
     }
-    let bytes = std::fs::read(federation.data_dir(1).join(LOG))?;
-    Ok((federation, bytes))
+    let [database, wal] = FILES.map(|file| std::fs::read(federation.data_dir(1).join(file)));
+    Ok((federation, [database?, wal?]))
 }
 
 /// Starts it with these bytes as its log.
-fn start(federation: &mut Federation<'_>, bytes: &[u8]) -> anyhow::Result<Start> {
-    let place = federation.data_dir(1).join(LOG);
-    std::fs::write(&place, bytes)?;
+fn start(federation: &mut Federation<'_>, contents: [&[u8]; 2]) -> anyhow::Result<Start> {
+    for (file, bytes) in FILES.into_iter().zip(contents) {
+        std::fs::write(federation.data_dir(1).join(file), bytes)?;
+    }
     federation.begin_coordinator(1)?;
     let coordinator = federation.coordinator(1)?;
     if let Some(error) = until_decided(coordinator)? {
@@ -186,11 +191,16 @@ pub fn lost(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
 /// The end of the file is missing.
 // Covers: fault 11.
 pub fn shortened(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
-    let (mut federation, whole) = used(test_env, false)?;
-    ensure!(start(&mut federation, &whole)? == Start::Served, "a log that was only killed is served");
+    let (mut federation, [whole, wal]) = used(test_env, false)?;
+    ensure!(start(&mut federation, [&whole, &wal])? == Start::Served, "a log that was only killed is served");
+    for length in [0, wal.len() - 1] {
+        ensure!(start(&mut federation, [&whole, &wal[..length]])? == Start::Refused, "a shortened WAL was served");
+    }
+    let damaged = with_flipped(&wal, b"w20", 1)?;
+    ensure!(start(&mut federation, [&whole, &damaged])? == Start::Refused, "a flipped bit in the WAL was not found");
     let mut refused = 0;
     for missing in [1, 100, 4096, 70_000, whole.len() / 2, whole.len() - 1] {
-        let outcome = start(&mut federation, &whole[..whole.len() - missing]);
+        let outcome = start(&mut federation, [&whole[..whole.len() - missing], &wal]);
         let outcome = outcome.with_context(|| format!("without its last {missing} of {} bytes", whole.len()))?;
         refused += usize::from(outcome == Start::Refused);
     }
@@ -202,7 +212,7 @@ pub fn shortened(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
 /// A random bit in the used part is flipped.
 // Covers: fault 12; invariant 18.
 pub fn flipped(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
-    let (mut federation, whole) = used(test_env, true)?;
+    let (mut federation, [whole, wal]) = used(test_env, true)?;
     let written: Vec<usize> = (0..whole.len()).filter(|at| whole[*at] != 0).collect();
     let mut random = ChaCha8Rng::seed_from_u64(5);
     let mut refused = 0;
@@ -211,12 +221,13 @@ pub fn flipped(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
         let (at, bit) = (written[random.random_range(0..written.len())], random.random_range(0..8u8));
         let mut bytes = whole.clone();
         bytes[at] ^= 1 << bit;
-        let outcome = start(&mut federation, &bytes).with_context(|| format!("with bit {bit} of byte {at} flipped"))?;
+        let outcome =
+            start(&mut federation, [&bytes, &wal]).with_context(|| format!("with bit {bit} of byte {at} flipped"))?;
         refused += usize::from(outcome == Start::Refused);
     }
     // Random flips may miss important data. This one doesn't: it changes the command in every entry
     // of the file.
-    let everywhere = start(&mut federation, &with_flipped(&whole, b"true", WORKLOADS)?)?;
+    let everywhere = start(&mut federation, [&with_flipped(&whole, b"true", WORKLOADS)?, &wal])?;
     ensure!(everywhere == Start::Refused, "a flipped bit in every entry was not found");
     eprintln!("    of {FLIPS} flipped bits {refused} were found, the others meant nothing");
     Ok(TestResult::Passed)

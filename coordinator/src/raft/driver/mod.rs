@@ -129,6 +129,11 @@ impl Driver {
         self.node.store()
     }
 
+    /// Lets the store use a write-ahead log of this size ([`Store::enable_wal`]).
+    pub fn enable_wal(&mut self, bytes: u64) {
+        self.node.mut_store().enable_wal(bytes);
+    }
+
     /// Returns the configuration.
     pub fn config(&self) -> &DriverConfig {
         &self.config

@@ -3,7 +3,7 @@
 //!
 //! A record is written without a sync when the entry that archives it is applied. A crash loses no
 //! record that the log can't restore, because the log still has those entries then. Every later
-//! sync, including that of the next snapshot, also covers the records. An [`ArchiveReader`] reads
+//! durable transaction, including that of the next snapshot, also covers the records. An [`ArchiveReader`] reads
 //! them from any thread. A follower that copies a snapshot also copies the records that it lacks,
 //! page by page.
 
@@ -144,7 +144,7 @@ impl Store {
     }
 
     /// Stores records and deletes others. Returns the deleted ones. The change becomes durable with
-    /// the next batch; until then, the log has the entries that caused it.
+    /// the next transaction; until then, the log has the entries that caused it.
     pub fn archive(
         &mut self,
         added: impl IntoIterator<Item = ArchivedRecord>,

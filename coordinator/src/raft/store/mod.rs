@@ -1,6 +1,6 @@
 //! The log store of a replica, on redb: entries, hard state, voters, snapshot and identity.
 //!
-//! One `Batch` is one transaction with one sync, so a crash leaves all of it or nothing. The log
+//! One `Batch` is written with one sync, and a crash leaves all of it or nothing (`write`). The log
 //! since the last compaction is also in memory, so that Raft's reads never touch the disk and can't
 //! fail. Compaction limits that memory ([`Store::log_bytes`]). The state of a snapshot is only on
 //! disk, in chunks (`snapshots`).
@@ -19,6 +19,8 @@ mod restored;
 mod runs;
 mod snapshots;
 mod storage;
+mod wal;
+mod write;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -32,25 +34,28 @@ use redb::{Database, TableDefinition, WriteTransaction};
 use super::record;
 use super::wire::{ConfState, HardState, RaftEntry, SnapshotMetadata};
 use runs::EntryRuns;
-use snapshots::{CHUNKS, Places, write_chunk};
+use snapshots::Places;
+use wal::Wal;
 
 pub(super) use archive::ArchiveSnapshot;
 pub use archive::{ArchivePage, ArchiveReadError, ArchiveReader, ArchivedRecord, ArchivedRecords};
 pub use confirmations::{Confirmation, Confirmations};
-pub use open::{FormatError, OpenError};
+pub use open::{FormatError, OpenError, StoreFiles};
 pub use restored::{MakeError, UNFINISHED};
 pub use snapshots::{Chunk, ChunkError, SnapshotReader, StoredSnapshot};
 
-/// The format that this build writes. It only changes for differences that a reader can't detect in
+/// The latest format. It only changes for differences that a reader can't detect in
 /// the records themselves; new fields and commands need no new format
 /// (`docs/design/stored-data.md`). These formats can be read:
 ///
+/// - 19: with a write-ahead log. A store gets it once [`Store::enable_wal`] is called.
 /// - 18: records with numbered fields, and snapshots in chunks.
 /// - 17: each snapshot in one record.
 /// - 16, of version 0.1.0: positional records in the encoding of bincode.
 ///
-/// Stores of older formats are converted when they are opened (`older`).
-pub const FORMAT: u32 = 18;
+/// Stores of formats before 18 are converted when they are opened (`older`).
+pub const FORMAT: u32 = 19;
+const FORMAT_WITHOUT_WAL: u32 = 18;
 
 const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
 const STATE: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("state");
@@ -70,6 +75,7 @@ mod name {
     pub const STANDING: &str = "standing";
     pub const CONFIRMATIONS: &str = "confirmations";
     pub const SNAPSHOT: &str = "snapshot";
+    pub const WAL_EPOCH: &str = "epoch";
 }
 
 /// The identity of a store.
@@ -122,6 +128,7 @@ protocol::stored! {
 pub fn describe(schema: &mut ::record::Schema) {
     schema.add::<StoreIdentity>().add::<LogPosition>().add::<VoterStatus>().add::<HardState>().add::<ConfState>();
     schema.add::<StoredSnapshot>().add::<runs::EntryRun>().add::<Confirmations>();
+    schema.add::<wal::WalEpoch>().add::<wal::WalRecord>();
 }
 
 /// A compaction, which replaces the beginning of the log by a snapshot.
@@ -133,7 +140,7 @@ pub(super) struct Compaction {
     pub drop_to: u64,
 }
 
-/// The content of one transaction.
+/// Changes that become durable together.
 #[derive(Debug, Default)]
 pub(super) struct Batch<'a> {
     /// Chunks of snapshots that are still incomplete, or become complete with this batch.
@@ -186,7 +193,7 @@ macro_rules! write_errors {
         }
     )*};
 }
-write_errors!(redb::StorageError, redb::TransactionError, redb::TableError, redb::CommitError);
+write_errors!(redb::StorageError, redb::TransactionError, redb::TableError, redb::CommitError, std::io::Error);
 
 /// The log store of a replica.
 pub struct Store {
@@ -206,6 +213,11 @@ pub struct Store {
     /// replaces it.
     is_snapshot_damaged: bool,
     places: Places,
+    wal: Wal,
+    /// The number of entries at the end of the log that only the WAL has.
+    entries_in_wal: usize,
+    /// True once a write has failed.
+    has_failed: bool,
 }
 
 impl std::fmt::Debug for Store {
@@ -288,7 +300,8 @@ impl Store {
     pub fn lose_chunk(&mut self, number: u32) {
         let place = self.snapshot.as_ref().expect("there is a snapshot").place;
         let transaction = self.db.begin_write().expect("a test's disk works");
-        let removed = transaction.open_table(CHUNKS).map(|mut chunks| chunks.remove((place, number)).is_ok());
+        let removed =
+            transaction.open_table(snapshots::CHUNKS).map(|mut chunks| chunks.remove((place, number)).is_ok());
         transaction.commit().expect("a test's disk works");
         assert!(matches!(removed, Ok(true)));
     }
@@ -349,159 +362,6 @@ impl Store {
     pub(super) fn end(&self) -> LogPosition {
         let index = self.last();
         LogPosition { index, term: self.term_of(index).unwrap_or_default() }
-    }
-
-    /// Counts a start of the driver, and writes the voters to a new store.
-    pub(super) fn record_start(&mut self, voters: ConfState) -> Result<(), PersistError> {
-        let identity = StoreIdentity { life: self.identity.life + 1, ..self.identity };
-        let transaction = self.db.begin_write()?;
-        {
-            let mut state = transaction.open_table(STATE)?;
-            open::write_format(&mut state)?;
-            put(&mut state, name::IDENTITY, &identity)?;
-            put(&mut state, name::CONF_STATE, &voters)?;
-            // Stores of earlier versions don't have this table.
-            transaction.open_table(archive::ARCHIVE)?;
-        }
-        transaction.commit()?;
-        self.identity = identity;
-        self.conf_state = voters;
-        Ok(())
-    }
-
-    /// Lets a replica with a new disk take part, in this term and run.
-    pub(super) fn admit(
-        &mut self,
-        hard_state: HardState,
-        voter_status: VoterStatus,
-        life: u64,
-    ) -> Result<(), PersistError> {
-        let identity = StoreIdentity { life, ..self.identity };
-        let transaction = self.db.begin_write()?;
-        {
-            let mut state = transaction.open_table(STATE)?;
-            put(&mut state, name::IDENTITY, &identity)?;
-            put(&mut state, name::HARD_STATE, &hard_state)?;
-            put(&mut state, name::STANDING, &voter_status)?;
-        }
-        transaction.commit()?;
-        (self.identity, self.hard_state, self.voter_status) = (identity, hard_state, voter_status);
-        Ok(())
-    }
-
-    /// Persists a batch in one transaction with one sync.
-    pub(super) fn persist(&mut self, batch: Batch<'_>) -> Result<(), PersistError> {
-        self.check(&batch)?;
-        let compacted = batch.compaction.as_ref().map(|compaction| self.position_after(compaction, &batch));
-        let transaction = self.db.begin_write()?;
-        {
-            let mut log = transaction.open_table(LOG)?;
-            let mut state = transaction.open_table(STATE)?;
-            if !batch.chunks.is_empty() || self.places.has_free() {
-                let mut chunks = transaction.open_table(CHUNKS)?;
-                batch.chunks.iter().try_for_each(|chunk| write_chunk(&mut chunks, chunk))?;
-                self.places.delete_obsolete(&mut chunks)?;
-            }
-            batch.archived.iter().try_for_each(|page| archive::store_page(&transaction, page))?;
-            if let Some(placed @ StoredSnapshot { snapshot, .. }) = &batch.install {
-                self.runs.clear(&mut log)?;
-                write_snapshot(&transaction, placed)?;
-                put(&mut state, name::TRUNCATED, &LogPosition::of(snapshot))?;
-                put(&mut state, name::CONF_STATE, &snapshot.conf_state)?;
-            }
-            let (held, before) = match &batch.install {
-                Some(placed) => (&VecDeque::new(), LogPosition::of(&placed.snapshot)),
-                None => (&self.entries, self.truncated),
-            };
-            self.runs.write(&mut log, held, before, batch.entries)?;
-            if let (Some(compaction), Some(position)) = (&batch.compaction, compacted) {
-                write_snapshot(&transaction, &compaction.snapshot)?;
-                put(&mut state, name::TRUNCATED, &position)?;
-                let last = batch.entries.last().map_or(before.index + held.len() as u64, |entry| entry.index);
-                self.runs.mark_obsolete(position.index, last);
-            }
-            self.runs.delete_obsolete(&mut log)?;
-            if let Some(hard_state) = &batch.hard_state {
-                put(&mut state, name::HARD_STATE, hard_state)?;
-            }
-            if let Some(confirmations) = &batch.confirmations {
-                put(&mut state, name::CONFIRMATIONS, confirmations)?;
-            }
-        }
-        transaction.commit()?;
-        self.update_memory(batch, compacted);
-        Ok(())
-    }
-
-    /// Rejects a batch that does not fit the log before anything is written. It would leave a gap
-    /// that can't be repaired.
-    fn check(&self, batch: &Batch<'_>) -> Result<(), PersistError> {
-        let (first, last) = match &batch.install {
-            Some(placed) => (placed.snapshot.index + 1, placed.snapshot.index),
-            None => (self.first(), self.last()),
-        };
-        let gap = |what| Err(PersistError::Gap { what, first, last });
-        if let Some(entry) = batch.entries.first()
-            && !(first..=last + 1).contains(&entry.index)
-        {
-            return gap("entries to append do not follow the log");
-        }
-        if batch.entries.windows(2).any(|pair| pair[1].index != pair[0].index + 1) {
-            return gap("entries to append are not in order");
-        }
-        let end = batch.entries.last().map_or(last, |entry| entry.index);
-        if let Some(compaction) = &batch.compaction
-            && (compaction.drop_to + 1 < first || compaction.drop_to > compaction.snapshot.snapshot.index.min(end))
-        {
-            return gap("a compaction drops what its snapshot does not hold");
-        }
-        Ok(())
-    }
-
-    fn position_after(&self, compaction: &Compaction, batch: &Batch<'_>) -> LogPosition {
-        let index = compaction.drop_to;
-        let appended = batch.entries.iter().find(|entry| entry.index == index).map(|entry| entry.term);
-        let install = batch.install.as_ref().map(|placed| &placed.snapshot);
-        let installed = || install.filter(|snapshot| snapshot.index == index).map(|snapshot| snapshot.term);
-        // `check` ensured that the index is in the log or directly before it.
-        let term =
-            appended.or_else(installed).or_else(|| self.term_of(index)).unwrap_or(compaction.snapshot.snapshot.term);
-        LogPosition { index, term }
-    }
-
-    /// Updates the memory after a batch was persisted.
-    fn update_memory(&mut self, batch: Batch<'_>, compacted: Option<LogPosition>) {
-        if let Some(placed) = batch.install {
-            self.truncated = LogPosition::of(&placed.snapshot);
-            self.conf_state = placed.snapshot.conf_state.clone();
-            self.entries.clear();
-            self.entry_bytes = 0;
-            self.replace_snapshot(placed);
-        }
-        if let Some(first) = batch.entries.first() {
-            let remaining = (first.index - self.first()) as usize;
-            self.entry_bytes -= self.entries.drain(remaining..).map(|entry| size(&entry)).sum::<u64>();
-            self.entry_bytes += batch.entries.iter().map(size).sum::<u64>();
-            self.entries.extend(batch.entries.iter().cloned());
-        }
-        if let (Some(compaction), Some(position)) = (batch.compaction, compacted) {
-            let dropped = (position.index - self.truncated.index) as usize;
-            self.entry_bytes -= self.entries.drain(..dropped).map(|entry| size(&entry)).sum::<u64>();
-            self.truncated = position;
-            self.replace_snapshot(compaction.snapshot);
-        }
-        if let Some(hard_state) = batch.hard_state {
-            self.hard_state = hard_state;
-        }
-        if let Some(confirmations) = batch.confirmations {
-            self.confirmations = confirmations;
-        }
-    }
-
-    fn replace_snapshot(&mut self, placed: StoredSnapshot) {
-        let before = self.snapshot.replace(placed);
-        before.into_iter().for_each(|before| self.places.release(before.place));
-        self.is_snapshot_damaged = false;
     }
 }
 

@@ -1,12 +1,12 @@
 //! Creating, opening and checking of stores. Nothing is served from a store before all of it has
 //! been checked.
 //!
-//! redb rolls back a transaction that was cut short by a crash. That is the only damage that is
-//! repaired. Everything else that is inconsistent (a checksum, a gap in the log, a commit index
+//! A transaction, or a record of the WAL, that was cut short by a crash is rolled back. That is the
+//! only damage that is repaired. Everything else that is inconsistent (a checksum, a gap in the log, a commit index
 //! beyond its end) is an error that names the record.
 //!
-//! One kind of damage can't be distinguished from a torn transaction: a flipped bit in the very
-//! last transaction of a process that did not close its store. With one sync per transaction,
+//! One kind of damage can't be distinguished from a torn batch: a flipped bit in the very
+//! last batch of a process that did not close its store. With one sync per batch,
 //! nothing later vouches for it.
 
 use std::collections::VecDeque;
@@ -23,18 +23,38 @@ use redb::{Database, DatabaseError, ReadableDatabase, StorageBackend, StorageErr
 use super::archive::ARCHIVE;
 use super::runs::{self, EntryRuns};
 use super::snapshots::{CHUNKS, Places};
+use super::wal::{self, Wal, WalBatch, WalEpoch};
 use super::{
-    ChunkError, Confirmations, FORMAT, LOG, LogPosition, SNAPSHOT, STATE, SnapshotReader, StateTable, Store,
-    StoreIdentity, StoredSnapshot, VoterStatus, name, older,
+    ChunkError, Confirmations, FORMAT, FORMAT_WITHOUT_WAL, LOG, LogPosition, SNAPSHOT, STATE, SnapshotReader,
+    StateTable, Store, StoreIdentity, StoredSnapshot, VoterStatus, name, older,
 };
 use crate::raft::record::{self, RecordError};
 use crate::raft::wire::{ConfState, HardState, RaftEntry};
 
-/// The name of the store in a replica's data directory.
+/// The name of the database in a replica's data directory.
 pub(super) const FILE: &str = "raft.redb";
+/// The name of its write-ahead log.
+const WAL_FILE: &str = "raft.wal";
 /// The size of redb's page cache, in bytes. It is small because reads are served from the store's
 /// own memory.
 const CACHE_BYTES: usize = 16 * 1024 * 1024;
+
+/// The files of a store.
+pub trait StoreFiles {
+    /// One of them.
+    type File: StorageBackend;
+
+    /// Returns the database and the write-ahead log.
+    fn database_and_wal(self) -> (Self::File, Self::File);
+}
+
+impl StoreFiles for (FileBackend, FileBackend) {
+    type File = FileBackend;
+
+    fn database_and_wal(self) -> Self {
+        self
+    }
+}
 
 /// The reason why a store could not be created.
 #[derive(Debug, thiserror::Error)]
@@ -143,14 +163,14 @@ fn not_rewritten(path: &Path, cause: RewriteError) -> OpenError {
 }
 
 /// Returns the error for a record that can't be read. A record of a later version is not damaged.
-fn unreadable(what: impl Into<String>, cause: RecordError, release: &str) -> OpenError {
+pub(super) fn unreadable(what: impl Into<String>, cause: RecordError, release: &str) -> OpenError {
     match cause {
         RecordError::Body(CodecError::Newer { .. }) => OpenError::Newer { release: release.into() },
         cause => damaged(what, cause),
     }
 }
 
-fn damaged(what: impl Into<String>, cause: impl ToString) -> OpenError {
+pub(super) fn damaged(what: impl Into<String>, cause: impl ToString) -> OpenError {
     OpenError::Damaged { what: what.into(), cause: cause.to_string() }
 }
 
@@ -179,10 +199,12 @@ impl Store {
         if !path.exists() {
             format_dir(dir, replica)?;
         }
-        let open = || {
-            let file = open_file(&path).map_err(|cause| OpenError::File { path: path.clone(), cause })?;
-            Store::open(FileBackend::new(file).map_err(database)?, replica)
+        let backend = |path: &Path| {
+            // Without this sync, the name of a new file may be lost in a crash.
+            let file = open_file(path).and_then(|file| File::open(dir)?.sync_all().map(|()| file));
+            FileBackend::new(file.map_err(|cause| OpenError::File { path: path.into(), cause })?).map_err(database)
         };
+        let open = || Store::open((backend(&path)?, backend(&dir.join(WAL_FILE))?), replica);
         let store = match open() {
             Err(OpenError::Version { found }) if found >= older::FIRST => {
                 tracing::info!(path = %path.display(), "converting the log store of an earlier version");
@@ -213,7 +235,8 @@ impl Store {
     }
 
     /// Opens and checks an existing store.
-    pub fn open(backend: impl StorageBackend, replica: ReplicaId) -> Result<Store, OpenError> {
+    pub fn open(files: impl StoreFiles, replica: ReplicaId) -> Result<Store, OpenError> {
+        let (backend, wal) = files.database_and_wal();
         if backend.len().map_err(|cause| storage(StorageError::Io(cause)))? == 0 {
             return Err(OpenError::Empty);
         }
@@ -222,11 +245,13 @@ impl Store {
             .set_check_integrity_on_open(true)
             .create_with_backend(backend)
             .map_err(database)?;
-        let records = StoreRecords::read(&db)?;
+        let mut records = StoreRecords::read(&db)?;
         if records.identity.replica != replica {
             return Err(OpenError::OtherReplica { found: records.identity.replica, wanted: replica });
         }
-        let (runs, entries) = read_log(&db, records.truncated, &records.release)?;
+        let (runs, mut entries) = read_log(&db, records.truncated, &records.release)?;
+        let (in_database, (wal, batches)) = (entries.len(), Wal::open(wal, records.wal_epoch, &records.release)?);
+        batches.into_iter().try_for_each(|batch| records.replay(batch, &mut entries))?;
         records.check(&entries)?;
         let places = read_snapshot(&db, records.snapshot.as_ref())?;
         let entries: VecDeque<_> = entries.into_iter().map(Into::into).collect();
@@ -239,11 +264,14 @@ impl Store {
             voter_status: records.voter_status,
             confirmations: records.confirmations,
             entry_bytes: entries.iter().map(super::size).sum(),
+            entries_in_wal: entries.len() - in_database,
             entries,
             runs,
             snapshot: records.snapshot,
             is_snapshot_damaged: false,
             places,
+            wal,
+            has_failed: false,
         })
     }
 }
@@ -268,9 +296,9 @@ fn format_dir(dir: &Path, replica: ReplicaId) -> Result<(), FormatError> {
 }
 
 /// Writes the format and the version of Tidewater.
-pub(super) fn write_format(state: &mut StateTable<'_>) -> Result<(), StorageError> {
+pub(super) fn write_format(state: &mut StateTable<'_>, format: u32) -> Result<(), StorageError> {
     let release = env!("CARGO_PKG_VERSION").as_bytes();
-    for (name, body) in [(name::FORMAT, FORMAT.to_be_bytes().as_slice()), (name::RELEASE, release)] {
+    for (name, body) in [(name::FORMAT, format.to_be_bytes().as_slice()), (name::RELEASE, release)] {
         state.insert(name, record::seal(name.as_bytes(), body).as_slice())?;
     }
     Ok(())
@@ -284,7 +312,7 @@ fn write_identity(db: &Database, replica: ReplicaId) -> Result<(), redb::Error> 
         transaction.open_table(CHUNKS)?;
         transaction.open_table(ARCHIVE)?;
         let mut state = transaction.open_table(STATE)?;
-        write_format(&mut state)?;
+        write_format(&mut state, FORMAT_WITHOUT_WAL)?;
         let identity = record::write(name::IDENTITY.as_bytes(), &StoreIdentity { replica, life: 0 })
             .expect("an identity is within its limit");
         state.insert(name::IDENTITY, identity.as_slice())?;
@@ -304,6 +332,7 @@ struct StoreRecords {
     voter_status: VoterStatus,
     confirmations: Confirmations,
     snapshot: Option<StoredSnapshot>,
+    wal_epoch: Option<WalEpoch>,
 }
 
 impl StoreRecords {
@@ -318,7 +347,7 @@ impl StoreRecords {
             .map_err(|cause| damaged("the format record", cause))?;
         let found = <[u8; 4]>::try_from(format).map(u32::from_be_bytes);
         let found = found.map_err(|cause| damaged("the format record", cause))?;
-        if found < FORMAT {
+        if found < FORMAT_WITHOUT_WAL {
             return Err(OpenError::Version { found });
         }
         let what = "the record `release`";
@@ -340,7 +369,12 @@ impl StoreRecords {
         let identity = decoded(name::IDENTITY, raw(name::IDENTITY)?, &release)?;
         let snapshot = transaction.open_table(SNAPSHOT).map_err(|cause| damaged("the table `snapshot`", cause))?;
         let snapshot = snapshot.get(name::SNAPSHOT).map_err(storage)?;
+        let wal_epoch = decoded(name::WAL_EPOCH, raw(name::WAL_EPOCH)?, &release)?;
+        if found > FORMAT_WITHOUT_WAL && wal_epoch.is_none() {
+            return Err(damaged("the record `epoch`", "it is missing"));
+        }
         Ok(StoreRecords {
+            wal_epoch,
             identity: identity.ok_or_else(|| damaged("the record `identity`", "it is missing"))?,
             hard_state: decoded(name::HARD_STATE, raw(name::HARD_STATE)?, &release)?.unwrap_or_default(),
             conf_state: decoded(name::CONF_STATE, raw(name::CONF_STATE)?, &release)?.unwrap_or_default(),
@@ -350,6 +384,22 @@ impl StoreRecords {
             snapshot: decoded(name::SNAPSHOT, snapshot, &release)?,
             release,
         })
+    }
+
+    /// Adds a batch of the WAL to the records and the entries of the database.
+    fn replay(&mut self, batch: WalBatch, entries: &mut Vec<RaftEntry>) -> Result<(), OpenError> {
+        for entry in batch.entries {
+            let next = self.truncated.index + entries.len() as u64 + 1;
+            if entry.index != next {
+                return Err(damaged(wal::NAME, format!("it has entry {} in place of {next}", entry.index)));
+            }
+            entries.push(entry);
+        }
+        self.hard_state = batch.hard_state.unwrap_or(self.hard_state);
+        if let Some(confirmations) = batch.confirmations {
+            self.confirmations = confirmations;
+        }
+        Ok(())
     }
 
     /// Checks that the records are consistent with each other.

@@ -63,15 +63,24 @@ impl EntryRuns {
         entries: &[eraftpb::Entry],
     ) -> Result<(), PersistError> {
         let Some(first) = entries.first().map(|entry| entry.index) else { return Ok(()) };
-        let (mut run, mut bytes) = (Vec::with_capacity(entries.len()), 0);
-        if first <= truncated.index + held.len() as u64 {
-            // The run that contains `first` is written again with the entries that remain.
-            let from = self.first_index_of(first);
-            log.retain_in(from.., |_, _| false)?;
-            self.first_indices.truncate(self.first_indices.partition_point(|begin| *begin < from));
-            let stays = held.iter().filter(|entry| (from..first).contains(&entry.index));
-            run.extend(stays.inspect(|entry| bytes += super::size(entry)).map(RaftEntry::from));
+        if first > truncated.index + held.len() as u64 {
+            return self.append(log, entries.iter());
         }
+        // The run that contains `first` is written again with the entries that remain.
+        let from = self.first_index_of(first);
+        log.retain_in(from.., |_, _| false)?;
+        self.first_indices.truncate(self.first_indices.partition_point(|begin| *begin < from));
+        let stays = held.iter().filter(|entry| (from..first).contains(&entry.index));
+        self.append(log, stays.chain(entries))
+    }
+
+    /// Writes entries that follow the last one in the table.
+    pub(super) fn append<'e>(
+        &mut self,
+        log: &mut LogTable<'_>,
+        entries: impl Iterator<Item = &'e eraftpb::Entry>,
+    ) -> Result<(), PersistError> {
+        let (mut run, mut bytes) = (Vec::with_capacity(entries.size_hint().0), 0);
         for entry in entries {
             if bytes >= FULL_RUN_BYTES {
                 self.seal(log, &mut run)?;
@@ -102,6 +111,11 @@ impl EntryRuns {
     /// log. A run that continues after `index` remains complete, and readers skip its beginning.
     pub(super) fn mark_obsolete(&mut self, index: u64, last: u64) {
         self.obsolete_below = if index >= last { last + 1 } else { self.first_index_of(index + 1) };
+    }
+
+    /// Returns true if there are obsolete runs.
+    pub(super) fn has_obsolete(&self) -> bool {
+        self.first_indices.front().is_some_and(|begin| *begin < self.obsolete_below)
     }
 
     /// Deletes some obsolete runs, the first ones, so that there is no gap.

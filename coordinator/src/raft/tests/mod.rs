@@ -14,6 +14,7 @@ mod scripts;
 mod store_crash;
 mod store_damage;
 mod store_model;
+mod store_wal;
 mod store_writes;
 mod wire_bytes;
 

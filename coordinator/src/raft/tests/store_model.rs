@@ -76,11 +76,12 @@ fn moves() -> impl Strategy<Value = Vec<Move>> {
     proptest::collection::vec(one, 1..25)
 }
 
-fn play(moves: Vec<Move>) {
+fn play(moves: Vec<Move>, wal_bytes: Option<u64>) {
     let mut disk = formatted(ME);
     let mut store = Store::open(disk.clone(), ME).unwrap();
     let mut model = Model::default();
     for (number, a_move) in moves.into_iter().enumerate() {
+        wal_bytes.into_iter().for_each(|bytes| store.enable_wal(bytes));
         let install = a_move.install.then(|| snapshot(model.last() + 3, model.hard_state.term.max(1), "installed"));
         if let Some((_, StoredSnapshot { snapshot, .. })) = &install {
             model.truncated = (snapshot.index, snapshot.term);
@@ -144,10 +145,10 @@ fn play(moves: Vec<Move>) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
     #[test]
-    fn the_store_does_what_a_vector_does(moves in moves()) {
-        play(moves);
+    fn the_store_does_what_a_vector_does(moves in moves(), wal_bytes in proptest::option::weighted(0.7, Just(2048))) {
+        play(moves, wal_bytes);
     }
 }
 

@@ -70,7 +70,7 @@ impl Renewal<'_> {
             let record = sealed::seal(key.as_bytes(), &self.renewed(kind, &what, body)?);
             new.insert(key, record.as_slice()).map_err(RewriteError::write)?;
         }
-        open::write_format(&mut new).map_err(RewriteError::write)
+        open::write_format(&mut new, crate::raft::store::FORMAT_WITHOUT_WAL).map_err(RewriteError::write)
     }
 
     fn snapshot(&self) -> Result<(), RewriteError> {

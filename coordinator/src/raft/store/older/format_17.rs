@@ -17,7 +17,7 @@ pub fn renew(old: &ReadTransaction, new: &WriteTransaction) -> Result<(), Rewrit
         let (key, record) = row.map_err(RewriteError::read)?;
         to.insert(key.value(), record.value()).map_err(RewriteError::write)?;
     }
-    open::write_format(&mut to).map_err(RewriteError::write)?;
+    open::write_format(&mut to, crate::raft::store::FORMAT_WITHOUT_WAL).map_err(RewriteError::write)?;
 
     let from = old.open_table(LOG).map_err(RewriteError::read)?;
     let mut to = new.open_table(LOG).map_err(RewriteError::write)?;

@@ -9,6 +9,7 @@
 
 mod event;
 
+use std::cmp::Reverse;
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -22,7 +23,7 @@ use super::Settings;
 use super::archive::{self, FoundWorkload};
 use super::objects::WorkloadCopy;
 use super::reasons::Reasons;
-use coordinator::handle::{Change, Consistency, DeletedWorkload, Handle, View};
+use coordinator::handle::{Change, Changes, Consistency, DeletedWorkload, Handle, View};
 use event::EventKind;
 pub use event::WorkloadEvent;
 
@@ -119,7 +120,7 @@ impl Ring {
                 if events.len() > self.limit / 2 && events.windows(2).any(are_of_one_list) {
                     buffer.extra = buffer.extra.max(4 * events.len()).min(MAX_EXTRA);
                 }
-                buffer.events.extend(events.into_iter().map(Arc::new));
+                buffer.events.extend(events);
                 buffer.head = buffer.head.max(head);
                 while buffer.events.len() > self.limit + buffer.extra {
                     buffer.drop_oldest();
@@ -131,7 +132,7 @@ impl Ring {
     }
 }
 
-fn are_of_one_list(events: &[WorkloadEvent]) -> bool {
+fn are_of_one_list(events: &[Arc<WorkloadEvent>]) -> bool {
     events.iter().all(|event| matches!(event.kind, EventKind::Added(_)) && event.position == events[0].position)
 }
 
@@ -149,16 +150,32 @@ impl EventBuffer {
 
 enum Update {
     Begin(LogIndex),
-    Batch(Vec<WorkloadEvent>, LogIndex),
+    Batch(Vec<Arc<WorkloadEvent>>, LogIndex),
 }
 
 /// The changes of one batch.
 #[derive(Default)]
-struct ChangeBatch {
-    /// Changed workloads, with the last log entry that changed them.
-    workloads: HashMap<WorkloadKey, LogIndex>,
-    /// Deleted workloads, with the log entry that deleted them.
-    gone: Vec<(LogIndex, DeletedWorkload)>,
+struct ChangeBatch(Vec<Changes>);
+
+impl ChangeBatch {
+    fn after(&self, head: LogIndex) -> impl Iterator<Item = &Change> {
+        self.0.iter().flat_map(|changes| changes.iter()).filter(move |change| change.index > head)
+    }
+
+    /// Returns the workloads that changed after `head`, each with the last log entry that changed it.
+    fn workloads(&self, head: LogIndex) -> Vec<(&WorkloadKey, LogIndex)> {
+        let changes = self.after(head);
+        let mut all: Vec<_> =
+            changes.flat_map(|change| change.changed.workloads.iter().map(|key| (key, change.index))).collect();
+        all.sort_unstable_by_key(|(key, index)| (*key, Reverse(*index)));
+        all.dedup_by_key(|(key, _)| *key);
+        all
+    }
+
+    /// Returns the workloads that were deleted after `head`, each with the log entry that deleted it.
+    fn gone(&self, head: LogIndex) -> impl Iterator<Item = (LogIndex, DeletedWorkload)> {
+        self.after(head).flat_map(|change| change.gone.iter().map(|gone| (change.index, gone.clone())))
+    }
 }
 
 /// A changed workload in its current state.
@@ -169,7 +186,7 @@ struct ChangedWorkload {
 
 async fn follow(
     handle: Handle,
-    mut changes: broadcast::Receiver<Change>,
+    mut changes: broadcast::Receiver<Changes>,
     reasons: Arc<Reasons>,
     stop: CancellationToken,
     publish: impl Fn(Update) -> Option<bool>,
@@ -190,7 +207,7 @@ async fn follow(
             tokio::select! {
                 () = stop.cancelled() => return,
                 first = changes.recv() => match first {
-                    Ok(change) => note(&mut changed, change),
+                    Ok(first) => changed.0.push(first),
                     Err(broadcast::error::RecvError::Lagged(_)) => continue 'begin,
                     Err(broadcast::error::RecvError::Closed) => return,
                 },
@@ -201,9 +218,9 @@ async fn follow(
                 let mut changes = changes;
                 let complete = drain(&mut changes, &mut changed);
                 let now = look_up(view, &own_reasons, &changed, head);
-                (changes, complete, changed.gone, now, view.state.applied, view.plan.is_none())
+                (changes, complete, changed, now, view.state.applied, view.plan.is_none())
             });
-            let Ok((receiver, complete, gone, now, applied, has_no_plan)) = read.await else { return };
+            let Ok((receiver, complete, changed, now, applied, has_no_plan)) = read.await else { return };
             changes = receiver;
             if !complete {
                 continue 'begin;
@@ -212,7 +229,7 @@ async fn follow(
             // If archived workloads can't be loaded, watches can't be told about them and have to
             // list again.
             let Ok(copy) = archive::load(&handle, found).await else { continue 'begin };
-            let events = events(gone, changed_at.into_iter().zip(copy), head);
+            let events = events(changed.gone(head), changed_at.into_iter().zip(copy), head);
             head = applied;
             let Some(is_watched) = publish(Update::Batch(events, head)) else { return };
             if is_watched && has_no_plan {
@@ -222,17 +239,11 @@ async fn follow(
     }
 }
 
-fn note(changed: &mut ChangeBatch, change: Change) {
-    let Change { index, changed: keys, gone } = change;
-    changed.workloads.extend(keys.workloads.into_iter().map(|key| (key, index)));
-    changed.gone.extend(gone.into_iter().map(|left| (index, left)));
-}
-
 /// Empties the channel. Returns false if changes were lost.
-fn drain(changes: &mut broadcast::Receiver<Change>, changed: &mut ChangeBatch) -> bool {
+fn drain(changes: &mut broadcast::Receiver<Changes>, changed: &mut ChangeBatch) -> bool {
     loop {
         match changes.try_recv() {
-            Ok(change) => note(changed, change),
+            Ok(more) => changed.0.push(more),
             Err(broadcast::error::TryRecvError::Lagged(_)) => return false,
             Err(_) => return true,
         }
@@ -241,11 +252,11 @@ fn drain(changes: &mut broadcast::Receiver<Change>, changed: &mut ChangeBatch) -
 
 /// Copies the changed workloads that still exist. Changes up to `head` were handled before.
 fn look_up(view: &View<'_>, reasons: &Reasons, changed: &ChangeBatch, head: LogIndex) -> Vec<ChangedWorkload> {
-    let changed = changed.workloads.iter().filter(|(_, index)| **index > head);
+    let changed = changed.workloads(head).into_iter();
     reasons.with(view, |waiting| {
-        let now = |(key, changed_at): (&WorkloadKey, &LogIndex)| {
+        let now = |(key, changed_at): (&WorkloadKey, LogIndex)| {
             let there = view.state.find(key)?;
-            Some(ChangedWorkload { changed_at: *changed_at, found: FoundWorkload::of(view, there, waiting) })
+            Some(ChangedWorkload { changed_at, found: FoundWorkload::of(view, there, waiting) })
         };
         changed.filter_map(now).collect()
     })
@@ -253,13 +264,12 @@ fn look_up(view: &View<'_>, reasons: &Reasons, changed: &ChangeBatch, head: LogI
 
 /// Returns the events of a batch in log order. Events up to `head` are in an earlier batch.
 fn events(
-    gone: Vec<(LogIndex, DeletedWorkload)>,
+    gone: impl Iterator<Item = (LogIndex, DeletedWorkload)>,
     now: impl Iterator<Item = (LogIndex, Option<WorkloadCopy>)>,
     head: LogIndex,
-) -> Vec<WorkloadEvent> {
+) -> Vec<Arc<WorkloadEvent>> {
     // Deletions are reported even for workloads that were created in the same batch: another read
     // may have seen them.
-    let gone = gone.into_iter().filter(|(index, _)| *index > head);
     let gone = gone
         .map(|(index, left)| WorkloadEvent::new(index, left.key, left.uid, EventKind::deleted(left.last, left.pool)));
     let now = now.filter_map(|(changed_at, copy)| Some((changed_at, Box::new(copy?))));
@@ -268,7 +278,7 @@ fn events(
         let is_new = copy.workload.created > head;
         WorkloadEvent::new(position, key, uid, if is_new { EventKind::Added(copy) } else { EventKind::Modified(copy) })
     });
-    let mut events: Vec<WorkloadEvent> = gone.chain(now).collect();
+    let mut events: Vec<_> = gone.chain(now).map(Arc::new).collect();
     // The sort is stable, so a deletion stays before the creation of a workload with the same name.
     events.sort_by(|a, b| (a.position, &a.key).cmp(&(b.position, &b.key)));
     events

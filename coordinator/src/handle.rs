@@ -14,7 +14,7 @@ use engine::state::Workload;
 use protocol::identity::Identity;
 use protocol::ids::{AttemptId, ClusterName, LogIndex, ReplicaId, Term, Uid, UnixMs, WorkloadKey};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::{broadcast, mpsc, oneshot};
+use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
 use crate::raft::store::ArchiveReader;
 use crate::replica::{ArchiveError, archived};
@@ -138,6 +138,27 @@ pub struct Change {
     pub gone: Vec<DeletedWorkload>,
 }
 
+/// The changes of one step of the core, in the order of the log.
+pub type Changes = Arc<[Change]>;
+
+/// The core's end of the channels for watchers.
+#[derive(Debug, Clone)]
+pub struct ChangeSender {
+    all: broadcast::Sender<Changes>,
+    configuration: watch::Sender<()>,
+}
+
+impl ChangeSender {
+    /// Tells all watchers about changes.
+    pub fn send(&self, changes: Changes) {
+        if changes.iter().any(|Change { changed, .. }| changed.has_configuration() || !changed.clusters.is_empty()) {
+            self.configuration.send_replace(());
+        }
+        // There may be no watchers.
+        let _ = self.all.send(changes);
+    }
+}
+
 /// A workload whose record was deleted.
 #[derive(Debug, Clone)]
 pub struct DeletedWorkload {
@@ -243,15 +264,15 @@ pub struct LogQuery {
 #[derive(Clone)]
 pub struct Handle {
     requests: mpsc::UnboundedSender<Request>,
-    changes: broadcast::Sender<Change>,
+    changes: ChangeSender,
     archive_reader: ArchiveReader,
 }
 
 impl Handle {
     /// Creates a handle, and the core's ends of its channels.
-    pub fn new(archive_reader: ArchiveReader) -> (Handle, mpsc::UnboundedReceiver<Request>, broadcast::Sender<Change>) {
+    pub fn new(archive_reader: ArchiveReader) -> (Handle, mpsc::UnboundedReceiver<Request>, ChangeSender) {
         let (requests, receiver) = mpsc::unbounded_channel();
-        let (changes, _) = broadcast::channel(4096);
+        let changes = ChangeSender { all: broadcast::Sender::new(4096), configuration: watch::Sender::new(()) };
         (Handle { requests, changes: changes.clone(), archive_reader }, receiver, changes)
     }
 
@@ -294,8 +315,14 @@ impl Handle {
 
     /// Subscribes to changes from now on. A receiver that lags too far behind gets an error and
     /// must list the objects again.
-    pub fn watch(&self) -> broadcast::Receiver<Change> {
-        self.changes.subscribe()
+    pub fn watch(&self) -> broadcast::Receiver<Changes> {
+        self.changes.all.subscribe()
+    }
+
+    /// Notifies whenever a cluster or a configuration object has changed. Unlike with [`Self::watch`], a
+    /// receiver that is not read keeps nothing in memory.
+    pub fn watch_configuration(&self) -> watch::Receiver<()> {
+        self.changes.configuration.subscribe()
     }
 
     /// Reads archived workloads from disk by their numbers. Deleted ones are `None`.

@@ -15,14 +15,14 @@ use futures_util::stream;
 use protocol::api::API_VERSION;
 use protocol::ids::LogIndex;
 use serde_json::Value;
-use tokio::sync::broadcast::{self, error::RecvError};
+use tokio::sync::watch::Receiver;
 use tokio::time::Instant;
 
 use crate::errors::ApiError;
 use crate::kubernetes::{Format, name_of, version_of};
 use crate::params::Params;
 use crate::{Api, watch};
-use coordinator::handle::{Change, Consistency, View};
+use coordinator::handle::{Consistency, View};
 
 /// All objects of a kind by name.
 pub(crate) type Objects = BTreeMap<String, Value>;
@@ -46,7 +46,7 @@ pub(super) async fn respond(
     read: impl Fn(&View<'_>) -> Objects + Send + Sync + 'static,
 ) -> Result<Response, ApiError> {
     let (read, format): (ReadObjects, _) = (Arc::new(read), Format::plain(API_VERSION, kind));
-    let changes = api.handle().watch();
+    let changes = api.handle().watch_configuration();
     let first = read.clone();
     let found = api.read_aside(params.consistency()?, move |view| (first(view), last_change(view), view.state.applied));
     let (sent, changed, applied) = found.await?;
@@ -79,7 +79,7 @@ pub(crate) struct ConfigWatcher {
     pub api: Api,
     pub format: Format,
     pub read: ReadObjects,
-    pub changes: broadcast::Receiver<Change>,
+    pub changes: Receiver<()>,
     /// The objects as the client knows them, once it has the pending lines.
     pub sent: Objects,
     pub applied: LogIndex,
@@ -107,11 +107,10 @@ impl ConfigWatcher {
         let (mut lines, stopping) = (std::mem::take(&mut self.pending), self.api.settings().stopping.clone());
         while lines.is_empty() {
             tokio::select! {
-                changed = self.changes.recv() => match changed {
-                    Ok(Change { changed, .. }) if !changed.has_configuration() && changed.clusters.is_empty() => {}
-                    Ok(_) | Err(RecvError::Lagged(_)) => lines = self.differences().await?,
-                    Err(RecvError::Closed) => return None,
-                },
+                changed = self.changes.changed() => {
+                    changed.ok()?;
+                    lines = self.differences().await?;
+                }
                 () = stopping.cancelled() => return None,
                 _ = bookmarks.tick() => lines = self.format.bookmark(self.applied),
                 () = tokio::time::sleep_until(until.unwrap_or_else(Instant::now)), if until.is_some() => return None,

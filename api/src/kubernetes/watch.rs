@@ -70,7 +70,7 @@ async fn of_configuration(
     let (api, format, kind) = (call.api.clone(), call.format, call.kind.name);
     let (everything, matching) = (selected(call, store, Selector::default()), selected(call, store, selector));
     let read: ReadObjects = Arc::new(move |view| by_name(matching(view)));
-    let (changes, first) = (api.handle().watch(), read.clone());
+    let (changes, first) = (api.handle().watch_configuration(), read.clone());
     let begin = move |view: &coordinator::handle::View<'_>| {
         let (sent, state) = (first(view), view.state);
         let pending = match start {

@@ -10,8 +10,8 @@ use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use coordinator::handle::{
-    Change, Consistency, Handle, NodeSource, PageConnection, PageError, ProposeError, ReadError, ReplicaStatus,
-    Request, View,
+    Change, ChangeSender, Consistency, Handle, NodeSource, PageConnection, PageError, ProposeError, ReadError,
+    ReplicaStatus, Request, View,
 };
 use coordinator::raft::{SimDisk, Store};
 use coordinator::replica::store_archived;
@@ -28,7 +28,6 @@ use protocol::sku::Sku;
 use protocol::workload::Framework;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::io::AsyncWriteExt;
-use tokio::sync::broadcast;
 
 /// The content of a log.
 pub type LogChunks = Vec<Result<Vec<u8>, String>>;
@@ -166,7 +165,7 @@ async fn serve(
     (mut state, mut store): (State, Store),
     switches: Arc<Mutex<Switches>>,
     mut requests: tokio::sync::mpsc::UnboundedReceiver<Request>,
-    changes: broadcast::Sender<Change>,
+    changes: ChangeSender,
 ) {
     let (mut swallowed, mut kept) = (Vec::new(), None);
     let mut apply = |state: &mut State, command: &Command| {
@@ -174,7 +173,7 @@ async fn serve(
         let mut applied = state.apply(index, command, now());
         let gone = store_archived(&mut applied, |kept, dropped| store.archive(kept, dropped)).unwrap();
         if let Some(change) = Change::take(index, &mut applied, gone) {
-            let _ = changes.send(change);
+            changes.send([change].into());
         }
         applied.outcome
     };

@@ -83,7 +83,7 @@ impl Replica {
         let mut clusters: BTreeSet<_> = before.clusters.into_keys().collect();
         clusters.extend(self.state.clusters.keys().cloned());
         let changed = ChangedKeys { workloads, clusters, pools, owners, data, bindings: true };
-        self.outputs.push(Output::Changed(Change { index: self.state.applied, changed, gone }));
+        self.changes.push(Change { index: self.state.applied, changed, gone });
     }
 
     fn role_changed(&mut self, now: Now) {
@@ -172,7 +172,7 @@ impl Replica {
             self.carry_out(now, actions);
         }
         self.answer(entry.id, applied.outcome.map_err(Into::into));
-        self.outputs.extend(change.map(Output::Changed));
+        self.changes.extend(change);
         Ok(())
     }
 

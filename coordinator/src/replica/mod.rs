@@ -33,7 +33,7 @@ use protocol::identity::Identity;
 use protocol::ids::{ClusterName, LogIndex, MonotonicMs, Namespace, PoolName, ReplicaId, Term, Uid, UnixMs};
 
 use crate::fleet::{Fleet, IntakeError};
-use crate::handle::{Change, ProposeError, ReadError, Release, ReplicaStatus, View};
+use crate::handle::{Change, Changes, ProposeError, ReadError, Release, ReplicaStatus, View};
 use crate::planner::{FinishedPlan, PlanRequest, Planner};
 use crate::raft::chunks::MAX_CHUNK_BYTES;
 use crate::raft::store::Confirmation;
@@ -107,8 +107,8 @@ pub enum Output {
     Proposed(RequestId, Result<Outcome, ProposeError>),
     /// Run the read of a request on the current state, or answer with the error.
     ReadReady(RequestId, Result<(), ReadError>),
-    /// Tell watchers about a change of the state.
-    Changed(Change),
+    /// Tell watchers about changes of the state. It comes before all outputs that may show them.
+    Changed(Changes),
     /// Encode a snapshot on another thread and return it as [`Input::Encoded`].
     Encode(Box<Encoding>),
     /// Make a plan on another thread and return it as [`Input::Planned`].
@@ -301,6 +301,8 @@ pub struct Replica {
     /// The size of the latest snapshot.
     snapshot_bytes: u64,
     outputs: Vec<Output>,
+    /// The changes since the last flush.
+    changes: Vec<Change>,
     event_listener: Option<EventListener>,
 }
 
@@ -358,6 +360,7 @@ impl Replica {
             chunk_at: 0,
             snapshot_bytes: snapshot.map_or(0, |s| s.bytes.len() as u64),
             outputs: Vec::new(),
+            changes: Vec::new(),
             event_listener: None,
         })
     }
@@ -429,7 +432,8 @@ impl Replica {
         self.snapshot_if_due();
         self.status.snapshot = LogIndex(self.driver.store().snapshot_index());
         self.status.snapshot_pending = self.encoding.is_some() || self.driver.is_writing_snapshot();
-        Ok(std::mem::take(&mut self.outputs))
+        let changed = (!self.changes.is_empty()).then(|| Output::Changed(self.changes.drain(..).collect()));
+        Ok(changed.into_iter().chain(self.outputs.drain(..)).collect())
     }
 
     fn tick(&mut self, now: Now) {

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant, SystemTime};
 use engine::commands::Command;
 use protocol::control::{LogRequest, PageRequest};
 use protocol::ids::{ClusterName, MonotonicMs, ReplicaId};
-use tokio::sync::{broadcast, mpsc};
+use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
-use crate::handle::{Change, Consistency, PageError, ProposalReply, ProposeError, ReadJob, Request};
+use crate::handle::{ChangeSender, Consistency, PageError, ProposalReply, ProposeError, ReadJob, Request};
 use crate::replica::{Fatal, Input, Now, Output, Replica, RequestId};
 use crate::sessions::SessionId;
 use crate::transport::{AgentLink, PeerLinks, TransportEvent, open_page, read_log};
@@ -27,7 +27,7 @@ pub struct Core {
     replica: Replica,
     events: mpsc::Receiver<TransportEvent>,
     requests: mpsc::UnboundedReceiver<Request>,
-    changes: broadcast::Sender<Change>,
+    changes: ChangeSender,
     peers: PeerLinks,
     agents: HashMap<SessionId, AgentLink>,
     proposals: HashMap<RequestId, ProposalReply>,
@@ -52,7 +52,7 @@ impl Core {
         replica: Replica,
         events: mpsc::Receiver<TransportEvent>,
         requests: mpsc::UnboundedReceiver<Request>,
-        changes: broadcast::Sender<Change>,
+        changes: ChangeSender,
         peers: PeerLinks,
         spawner: tokio::runtime::Handle,
         stop: CancellationToken,
@@ -308,10 +308,7 @@ impl Core {
             }
             Output::Encode(encoding) => self.run_aside(move || Input::Encoded(encoding.run())),
             Output::Plan(request) => self.run_aside(move || Input::Planned(Box::new(request.run()))),
-            Output::Changed(change) => {
-                // There may be no watchers.
-                let _ = self.changes.send(change);
-            }
+            Output::Changed(changes) => self.changes.send(changes),
         }
     }
 }

@@ -359,10 +359,12 @@ impl Simulation {
                         Err(panic) => self.dies(Process::Replica(replica), panic),
                     }
                 }
-                Output::Changed(change) => {
+                Output::Changed(changes) => {
                     let Some(core) = self.replicas[replica].core.as_ref() else { return };
-                    let fact = Fact::Applied { state: core.state(), changed: &change.changed.workloads };
-                    self.judge.record_fact(self.now_us, &fact);
+                    for change in changes.iter() {
+                        let fact = Fact::Applied { state: core.state(), changed: &change.changed.workloads };
+                        self.judge.record_fact(self.now_us, &fact);
+                    }
                 }
             }
         }

@@ -33,7 +33,7 @@ fn fenced<'a>(
     state: &'a State,
     cluster: &'a ClusterName,
 ) -> impl Iterator<Item = (AttemptId, &'a Workload, &'a Attempt, u64)> {
-    state.live_in(cluster).filter_map(|(workload, attempt)| {
+    state.with_fence_in(cluster).filter_map(|(workload, attempt)| {
         let after = fence_passes_after(&workload.spec)?;
         Some((workload.attempt_id(attempt.number), workload, attempt, after))
     })

@@ -1,6 +1,6 @@
-//! Indices of live attempts for what every plan looks for, so that a plan need not look at all of
-//! them: attempts that a capacity frame may not include, attempts that are ending, and attempts
-//! with an idle timeout.
+//! Indices of live attempts, so that plans and leases need not look at all of them: attempts that a
+//! capacity frame may not include, attempts that are ending, and attempts with an idle timeout or a
+//! fence.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -23,6 +23,8 @@ pub(crate) struct LiveIndices {
     ending: ByCluster<CommandNumber>,
     /// Attempts with an idle timeout, by launch.
     with_idle_timeout: ByCluster<CommandNumber>,
+    /// Attempts that end themselves without a lease, by launch.
+    with_fence: ByCluster<CommandNumber>,
 }
 
 impl LiveIndices {
@@ -34,12 +36,16 @@ impl LiveIndices {
         if workload.spec.idle_timeout.is_some() {
             insert(&mut self.with_idle_timeout, workload, attempt, attempt.launch);
         }
+        if workload.spec.fence().is_some() {
+            insert(&mut self.with_fence, workload, attempt, attempt.launch);
+        }
     }
 
     pub(super) fn remove(&mut self, attempt: &Attempt) {
         remove(&mut self.by_last_addition, attempt, by_last_addition(attempt));
         remove(&mut self.ending, attempt, attempt.launch);
         remove(&mut self.with_idle_timeout, attempt, attempt.launch);
+        remove(&mut self.with_fence, attempt, attempt.launch);
     }
 }
 
@@ -97,6 +103,12 @@ impl State {
     /// launches.
     pub(crate) fn with_idle_timeout_in(&self, cluster: &ClusterName) -> impl Iterator<Item = LiveWorkload<'_>> {
         let keys = self.indices.live_indices.with_idle_timeout.get(cluster).into_iter().flat_map(OrdMap::values);
+        keys.filter_map(|key| self.live_workload(key))
+    }
+
+    /// Returns the live attempts in a cluster that have a fence, in the order of their launches.
+    pub fn with_fence_in(&self, cluster: &ClusterName) -> impl Iterator<Item = (&Workload, &Attempt)> {
+        let keys = self.indices.live_indices.with_fence.get(cluster).into_iter().flat_map(OrdMap::values);
         keys.filter_map(|key| self.live_workload(key))
     }
 

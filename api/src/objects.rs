@@ -49,7 +49,7 @@ pub struct WorkloadCopy {
 impl WorkloadCopy {
     /// Copies a workload.
     pub fn of(view: &View<'_>, workload: &Arc<Workload>, waiting: &BTreeMap<Uid, Waiting>) -> Self {
-        let waiting = waiting.get(&workload.uid).filter(|_| workload.phase == Phase::Queued);
+        let waiting = (workload.phase == Phase::Queued).then(|| waiting.get(&workload.uid)).flatten();
         let cluster = workload.attempts.last().and_then(|a| view.state.clusters.get(&a.cluster));
         Self {
             workload: workload.clone(),

@@ -203,12 +203,15 @@ impl Amounts {
 
     /// Subtracts all amounts of `other`, down to 0.
     pub fn take_all(&mut self, other: &Amounts) {
-        for (resource, amount) in &other.0 {
-            if let Some(sum) = self.0.get_mut(resource) {
-                *sum = sum.saturating_sub(*amount);
-                if *sum == 0 {
-                    self.0.remove(resource);
-                }
+        other.iter().for_each(|(resource, amount)| self.take(resource, amount));
+    }
+
+    /// Subtracts an amount of a resource, down to 0.
+    pub fn take(&mut self, resource: &Resource, amount: u64) {
+        if let Some(sum) = self.0.get_mut(resource) {
+            *sum = sum.saturating_sub(amount);
+            if *sum == 0 {
+                self.0.remove(resource);
             }
         }
     }

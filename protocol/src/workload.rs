@@ -466,22 +466,25 @@ impl WorkloadSpec {
             self.batch.as_ref().map(|_| "batch"),
             self.manifest.as_ref().map(|_| "manifest"),
         ];
-        let set: Vec<&str> = set.into_iter().flatten().collect();
-        match (&set[..], &self.manifest) {
+        let mut names = set.into_iter().flatten();
+        match ([names.next(), names.next()], &self.manifest) {
             // This is called for every evaluation of a cluster, so a manifest is only searched for
             // errors if it is known to have some.
-            ([_], Some(manifest)) => match manifest.gang() {
+            ([Some(_), None], Some(manifest)) => match manifest.gang() {
                 Some(gang) => Ok(gang.framework),
                 None => match manifest.problems().into_iter().next() {
                     Some(problem) => Err(problem),
                     None => bad("its manifest can't be read".into()),
                 },
             },
-            (["ray"], _) => Ok(Framework::Ray),
-            (["spark"], _) => Ok(Framework::Spark),
-            ([_], _) => Ok(Framework::Batch),
-            ([], _) => bad("set one of ray, spark, batch and manifest".into()),
-            _ => bad(format!("only one of ray, spark, batch and manifest may be set, not {}", set.join(" and "))),
+            ([Some("ray"), None], _) => Ok(Framework::Ray),
+            ([Some("spark"), None], _) => Ok(Framework::Spark),
+            ([Some(_), None], _) => Ok(Framework::Batch),
+            ([None, _], _) => bad("set one of ray, spark, batch and manifest".into()),
+            _ => {
+                let names: Vec<&str> = set.into_iter().flatten().collect();
+                bad(format!("only one of ray, spark, batch and manifest may be set, not {}", names.join(" and ")))
+            }
         }
     }
 

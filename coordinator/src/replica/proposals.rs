@@ -182,7 +182,9 @@ impl Replica {
     /// proposes it again. Returns false if it is lost already.
     pub(super) fn propose_own(&mut self, now: Now, command: Command) -> bool {
         let id = self.proposals.id();
-        match self.append(now, id, command.clone()) {
+        let entry = LoggedCommand { id, at: now.unix, command };
+        let (appended, command) = (self.append(now, &entry), entry.command);
+        match appended {
             Ok(number) => {
                 self.proposals.accepted.insert(number, ProposalOrigin::Own(command));
                 true
@@ -210,14 +212,13 @@ impl Replica {
 
     /// Appends a client's command to this leader's log. The client may be another replica's.
     pub(super) fn append_for(&mut self, now: Now, id: ProposalId, command: Command) -> Result<(), ProposeError> {
-        let number = self.append(now, id, command)?;
+        let number = self.append(now, &LoggedCommand { id, at: now.unix, command })?;
         self.proposals.accepted.insert(number, ProposalOrigin::Client(id));
         Ok(())
     }
 
-    fn append(&mut self, now: Now, id: ProposalId, command: Command) -> Result<u64, ProposeError> {
-        let entry = LoggedCommand { id, at: now.unix, command };
-        let (bytes, level) = encoded(&entry)?;
+    fn append(&mut self, now: Now, entry: &LoggedCommand) -> Result<u64, ProposeError> {
+        let (bytes, level) = encoded(entry)?;
         self.check_size(&entry.command, bytes.len())?;
         self.check(&entry.command, level)?;
         #[cfg(feature = "planted")]
@@ -234,7 +235,7 @@ impl Replica {
             AppendError::TooLarge { bytes, limit } => ProposeError::TooLarge { bytes, limit },
         })?;
         // Nothing on a follower waits for a submission that the leader itself has received.
-        if id.replica != self.settings.id || !matches!(entry.command.action(), Command::Submit { .. }) {
+        if entry.id.replica != self.settings.id || !matches!(entry.command.action(), Command::Submit { .. }) {
             self.proposals.last_urgent = number;
         }
         let oldest = self.proposals.accepted.keys().next().unwrap_or(&number);

@@ -3,10 +3,12 @@
 //! The state may have changed between proposal and commit, so everything that it shows is checked
 //! again. Only the planner can check free capacity, because that is not in the log.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
 use protocol::control::{GroupPlacement, NodeShare};
 use protocol::ids::{ClusterName, UnixMs};
+use protocol::pool::PoolSpec;
 use protocol::workload::{GroupNeed, Preemptible, native_kind};
 
 use super::context::CommandContext;
@@ -147,13 +149,17 @@ fn check_avoids(workload: &Workload, binding: &Binding, now: UnixMs) -> Result<(
 /// Checks the limits and reservations of the pool. Only the planner can check its entitlement.
 fn check_quota(state: &State, workload: &Workload, binding: &Binding) -> Result<(), String> {
     let (pools, usage, pool) = (&state.pools, &state.indices.usage, &workload.pool);
-    let more = holds(&binding.placement);
-    if let Some(short) = over_limit(pools, &held_in_tree(pools, usage), pool, &more) {
+    let more = LazyCell::new(|| holds(&binding.placement));
+    // Summing up the tree takes a look at every pool.
+    let has_limit = |spec: &PoolSpec| more.iter().any(|(resource, _)| spec.quota(resource).limit.is_some());
+    if pools.with_ancestors(pool).any(|above| pools.spec(above).is_some_and(has_limit))
+        && let Some(short) = over_limit(pools, &held_in_tree(pools, usage), pool, &more)
+    {
         return Err(short.to_string());
     }
-    let non_preemptible = usage.get(pool).map(|u| u.non_preemptible.clone()).unwrap_or_default();
     match pools.spec(pool).filter(|_| workload.spec.preemptible == Preemptible::No) {
         Some(spec) => {
+            let non_preemptible = usage.get(pool).map(|u| u.non_preemptible.clone()).unwrap_or_default();
             over_reservation(spec, pool, &non_preemptible, &more).map_or(Ok(()), |short| Err(short.to_string()))
         }
         None => Ok(()),

@@ -100,11 +100,17 @@ impl EquivalenceClasses {
     pub(super) fn insert(&mut self, workload: &Workload) -> QueueEntry {
         let (class, key) = (EquivalenceClass::of(workload), QueueKey::of(workload));
         let of_pool = self.0.entry(workload.pool.clone()).or_default();
-        let class = match of_pool.members.get_key_value(&class) {
-            Some((shared, _)) => Arc::clone(shared),
-            None => Arc::new(class),
+        let class = match of_pool.members.get_key_value_mut(&class) {
+            Some((shared, members)) => {
+                members.insert(key);
+                Arc::clone(shared)
+            }
+            None => {
+                let class = Arc::new(class);
+                of_pool.members.insert(Arc::clone(&class), OrdSet::unit(key));
+                class
+            }
         };
-        of_pool.members.entry(Arc::clone(&class)).or_default().insert(key);
         let failed_before = !workload.avoids(UnixMs(0)).is_empty();
         if failed_before {
             of_pool.failed_before.insert(key);

@@ -9,10 +9,11 @@ use protocol::ids::PoolName;
 use protocol::placement::members;
 use protocol::pool::{Amounts, Resource};
 use protocol::resources::Resources;
+use protocol::sku::Sku;
 use protocol::workload::{GroupNeed, Preemptible};
 
 use crate::lifecycle::Phase;
-use crate::state::{Attempt, QueueEntry, QueueKey, Workload};
+use crate::state::{QueueEntry, QueueKey, Workload};
 
 /// The usage and demand of one pool.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -32,30 +33,39 @@ pub struct Usage {
 /// Usage by pool. Pools whose workloads have all ended have no entry.
 pub(crate) type UsageByPool = BTreeMap<PoolName, Usage>;
 
-fn add(sum: &mut Amounts, each: &Resources, members: u64) {
-    let all = each.times(members);
-    sum.add(Resource::Cpu, all.cpu_milli);
-    sum.add(Resource::Memory, all.memory_mib);
-    sum.add(Resource::Gpu, all.gpu_milli);
+/// Passes what some members use to a function, resource by resource.
+fn count(each: &Resources, members: u32, model: Option<&Sku>, mut to: impl FnMut(Resource, u64)) {
+    let all = each.times(members.into());
+    to(Resource::Cpu, all.cpu_milli);
+    to(Resource::Memory, all.memory_mib);
+    to(Resource::Gpu, all.gpu_milli);
+    if let Some(model) = model {
+        to(Resource::Model(model.clone()), all.gpu_milli);
+    }
+}
+
+fn count_needed(group: &GroupNeed, to: impl FnMut(Resource, u64)) {
+    count(&group.each, group.count, group.skus.first().filter(|_| group.skus.len() == 1), to);
+}
+
+fn count_placed(group: &GroupPlacement, members: u32, to: impl FnMut(Resource, u64)) {
+    count(&group.each, members, group.sku.as_ref(), to);
 }
 
 /// Returns what a gang needs. A group that accepts several GPU models, or any, counts as `gpu` but
 /// as no model, because its model is not known yet.
 pub fn needs(gang: &[GroupNeed]) -> Amounts {
     let mut sum = Amounts::default();
-    for group in gang {
-        add(&mut sum, &group.each, u64::from(group.count));
-        if let [sku] = &group.skus[..] {
-            sum.add(Resource::Model(sku.clone()), group.each.times(u64::from(group.count)).gpu_milli);
-        }
-    }
+    gang.iter().for_each(|group| count_needed(group, |resource, amount| sum.add(resource, amount)));
     sum
 }
 
 /// Returns what placed groups hold.
 pub fn holds<'a>(placement: impl IntoIterator<Item = &'a GroupPlacement>) -> Amounts {
     let mut sum = Amounts::default();
-    placement.into_iter().for_each(|group| add_placed(&mut sum, group, members(group)));
+    for group in placement {
+        count_placed(group, members(group), |resource, amount| sum.add(resource, amount));
+    }
     sum
 }
 
@@ -69,23 +79,25 @@ pub(crate) fn holds_any(placement: &[GroupPlacement], resource: &Resource) -> bo
     })
 }
 
-fn add_placed(sum: &mut Amounts, group: &GroupPlacement, members: u32) {
-    let members = u64::from(members);
-    add(sum, &group.each, members);
-    if let Some(sku) = &group.sku {
-        sum.add(Resource::Model(sku.clone()), group.each.times(members).gpu_milli);
+impl Usage {
+    /// Changes each sum by what a workload contributes to it.
+    fn update(&mut self, workload: &Workload, change: impl Fn(&mut Amounts, Resource, u64)) {
+        // A workload that waits for dependencies requests nothing yet.
+        if workload.phase == Phase::Queued && !workload.is_dependent() {
+            for group in workload.spec.gang() {
+                count_needed(&group, |resource, amount| change(&mut self.pending, resource, amount));
+            }
+        }
+        let Some(attempt) = workload.live_attempt() else { return };
+        for group in attempt.held() {
+            count_placed(group, members(group), |resource, amount| change(&mut self.held, resource, amount));
+        }
+        for group in attempt.placement.iter().filter(|_| workload.spec.preemptible == Preemptible::No) {
+            // Members beyond the minimum can always be preempted.
+            let protected = members(group).min(workload.min_members(&group.group));
+            count_placed(group, protected, |resource, amount| change(&mut self.non_preemptible, resource, amount));
+        }
     }
-}
-
-/// Returns what a live attempt holds that can't be preempted. Members beyond the minimum always
-/// can.
-fn non_preemptible(workload: &Workload, attempt: &Attempt) -> Amounts {
-    let mut sum = Amounts::default();
-    if workload.spec.preemptible == Preemptible::No {
-        let protected = |group: &GroupPlacement| members(group).min(workload.min_members(&group.group));
-        attempt.placement.iter().for_each(|group| add_placed(&mut sum, group, protected(group)));
-    }
-    sum
 }
 
 /// Adds a workload to the usage of its pool.
@@ -95,16 +107,7 @@ pub(crate) fn add_workload(all: &mut UsageByPool, workload: &Workload) {
     }
     let usage = all.entry(workload.pool.clone()).or_default();
     usage.live += 1;
-    if workload.phase == Phase::Queued {
-        // A workload that waits for dependencies requests nothing yet.
-        if !workload.is_dependent() {
-            usage.pending.add_all(&needs(&workload.spec.gang()));
-        }
-    }
-    if let Some(attempt) = workload.live_attempt() {
-        usage.held.add_all(&holds(attempt.held()));
-        usage.non_preemptible.add_all(&non_preemptible(workload, attempt));
-    }
+    usage.update(workload, Amounts::add);
 }
 
 /// Removes a workload from the usage of its pool. It must not have changed since it was added.
@@ -114,13 +117,7 @@ pub(crate) fn remove_workload(all: &mut UsageByPool, workload: &Workload) {
     }
     let Some(usage) = all.get_mut(&workload.pool) else { return };
     usage.live -= 1;
-    if workload.phase == Phase::Queued && !workload.is_dependent() {
-        usage.pending.take_all(&needs(&workload.spec.gang()));
-    }
-    if let Some(attempt) = workload.live_attempt() {
-        usage.held.take_all(&holds(attempt.held()));
-        usage.non_preemptible.take_all(&non_preemptible(workload, attempt));
-    }
+    usage.update(workload, |sum, resource, amount| sum.take(&resource, amount));
     if usage.live == 0 {
         all.remove(&workload.pool);
     }

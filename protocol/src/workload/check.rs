@@ -1,6 +1,7 @@
 //! Validation of specifications.
 
 use std::collections::BTreeSet;
+use std::fmt::{self, Display};
 
 use super::{
     GroupSpec, HeadSpec, MAX_DATA, MAX_DEPENDENCIES, MAX_GRACE_PERIOD, MAX_GROUPS, MAX_MEMBERS, MAX_TEXT,
@@ -22,13 +23,7 @@ impl WorkloadSpec {
             bad(e.field, e.problem);
             return found;
         }
-        for (field, text) in self.texts() {
-            if text.len() > MAX_TEXT {
-                bad(field, format!("it has {} bytes; at most {MAX_TEXT} are allowed", text.len()));
-            } else if text.contains('\0') {
-                bad(field, "it contains a NUL character, which a command line can't have".into());
-            }
-        }
+        self.check_texts(&mut bad);
         for name in self.env.keys() {
             if name.is_empty() || name.contains(['=', '\0']) {
                 bad(format!("spec.env[{name:?}]"), "the name of a variable must not be empty or contain '='".into());
@@ -76,9 +71,9 @@ impl WorkloadSpec {
         let mut names = BTreeSet::new();
         let mut members = 0u64;
         for (i, group) in groups.iter().enumerate() {
-            let place = if self.spark.is_some() { at.to_owned() } else { format!("{at}[{i}]") };
+            let place = fmt::from_fn(|f| if self.spark.is_some() { f.write_str(at) } else { write!(f, "{at}[{i}]") });
             members += u64::from(group.most());
-            if !names.insert(group.name.as_str()) || is_fixed(&group.name) {
+            if !names.insert(&group.name) || is_fixed(&group.name) {
                 bad(
                     format!("{place}.name"),
                     format!("the name {} is already used: each group needs its own", group.name),
@@ -177,34 +172,29 @@ impl WorkloadSpec {
         }
     }
 
-    fn texts(&self) -> Vec<(String, &str)> {
-        let mut texts: Vec<(String, &str)> = Vec::new();
-        for (name, value) in &self.env {
-            texts.push((format!("spec.env[{name:?}]"), value));
-        }
-        if let Some(dir) = &self.working_dir {
-            texts.push(("spec.workingDir".into(), dir));
-        }
-        if let Some(ray) = &self.ray {
-            texts.push(("spec.ray.entrypoint".into(), &ray.entrypoint));
-        }
+    fn check_texts(&self, bad: &mut impl FnMut(String, String)) {
+        let mut check = |field: fmt::Arguments<'_>, text: &str| {
+            if text.len() > MAX_TEXT {
+                bad(field.to_string(), format!("it has {} bytes; at most {MAX_TEXT} are allowed", text.len()));
+            } else if text.contains('\0') {
+                bad(field.to_string(), "it contains a NUL character, which a command line can't have".into());
+            }
+        };
+        self.env.iter().for_each(|(name, value)| check(format_args!("spec.env[{name:?}]"), value));
+        self.working_dir.iter().for_each(|dir| check(format_args!("spec.workingDir"), dir));
+        self.ray.iter().for_each(|ray| check(format_args!("spec.ray.entrypoint"), &ray.entrypoint));
         if let Some(spark) = &self.spark {
-            texts.push(("spec.spark.main".into(), &spark.main));
-            texts.extend(
-                spark.arguments.iter().enumerate().map(|(i, a)| (format!("spec.spark.arguments[{i}]"), a.as_str())),
-            );
-            texts.extend(spark.conf.iter().map(|(k, v)| (format!("spec.spark.conf[{k:?}]"), v.as_str())));
+            check(format_args!("spec.spark.main"), &spark.main);
+            spark.arguments.iter().enumerate().for_each(|(i, a)| check(format_args!("spec.spark.arguments[{i}]"), a));
+            spark.conf.iter().for_each(|(key, value)| check(format_args!("spec.spark.conf[{key:?}]"), value));
         }
         if let Some(batch) = &self.batch {
-            texts.extend(
-                batch.command.iter().enumerate().map(|(i, a)| (format!("spec.batch.command[{i}]"), a.as_str())),
-            );
+            batch.command.iter().enumerate().for_each(|(i, a)| check(format_args!("spec.batch.command[{i}]"), a));
         }
-        texts
     }
 }
 
-fn check_head(place: &str, head: &HeadSpec, bad: &mut impl FnMut(String, String)) {
+fn check_head(place: impl Display, head: &HeadSpec, bad: &mut impl FnMut(String, String)) {
     if head.cpu.0 == 0 {
         bad(format!("{place}.cpu"), "it is 0: request at least 1m".into());
     }
@@ -213,8 +203,8 @@ fn check_head(place: &str, head: &HeadSpec, bad: &mut impl FnMut(String, String)
     }
 }
 
-fn check_group(place: &str, group: &GroupSpec, bad: &mut impl FnMut(String, String)) {
-    check_head(place, &HeadSpec { cpu: group.cpu, memory: group.memory }, bad);
+fn check_group(place: impl Display, group: &GroupSpec, bad: &mut impl FnMut(String, String)) {
+    check_head(&place, &HeadSpec { cpu: group.cpu, memory: group.memory }, bad);
     if group.count == Some(0) {
         bad(format!("{place}.count"), "it is 0: a group has at least one member".into());
     }
@@ -228,7 +218,7 @@ fn check_group(place: &str, group: &GroupSpec, bad: &mut impl FnMut(String, Stri
     }
 }
 
-fn check_elastic(place: &str, group: &GroupSpec, never: Option<&str>, bad: &mut impl FnMut(String, String)) {
+fn check_elastic(place: impl Display, group: &GroupSpec, never: Option<&str>, bad: &mut impl FnMut(String, String)) {
     if let Some(why) = never {
         return bad(
             format!("{place}.{}", if group.min.is_some() { "min" } else { "max" }),

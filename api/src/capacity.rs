@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::extract::Query;
-use engine::capacity::Capacity;
+use engine::capacity::{Capacity, NodeCapacity};
 use engine::plan::{self, GangQuestion};
 use engine::state::Cluster;
 use protocol::api::{CapacityAnswer, CapacityRow, GangFit};
@@ -111,17 +111,17 @@ fn gang(view: &View<'_>, query: &CapacityParams, nodes: u32) -> GangFit {
         .map(|(name, capacity)| (name.clone(), capacity.clone()))
         .collect();
     let capacity = Capacity { clusters: taken };
+    let is_wanted = |node: &NodeCapacity| match &query.sku {
+        Some(_) => node.sku == query.sku,
+        None => node.sku.as_ref().is_none_or(Sku::is_whole_gpu),
+    };
     let largest_node = capacity
         .clusters
         .values()
         .flat_map(|c| &c.nodes)
-        .filter(|n| match &query.sku {
-            Some(_) => n.sku == query.sku,
-            None => n.sku.as_ref().is_none_or(Sku::is_whole_gpu),
-        })
-        .map(|n| n.total.gpus())
-        .max();
-    let largest_node = largest_node.and_then(|g| u32::try_from(g).ok()).unwrap_or(1).max(1);
+        // Most nodes are no larger than an earlier one, so their models need no look.
+        .fold(1, |most, node| if node.total.gpus() > most && is_wanted(node) { node.total.gpus() } else { most });
+    let largest_node = u32::try_from(largest_node).unwrap_or(1);
     let gang =
         GangQuestion { nodes, gpus_per_node: query.gpus_per_node.unwrap_or(largest_node), sku: query.sku.clone() };
     let found = plan::gangs(view.state, &capacity, &gang);

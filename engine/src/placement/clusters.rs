@@ -18,7 +18,7 @@ use super::free_capacity::{FreeCapacity, SkuId};
 use super::free_resources::FreeResources;
 use super::model_demand::ModelDemand;
 use super::models::ClusterModels;
-use super::plan_cache::{CachedCluster, ClusterSummary, InFlight, NodeRows, PlanCache};
+use super::plan_cache::{CachedCluster, ClusterSummary, InFlight, NodeRows, PlanCache, unassigned};
 use super::profiles::NodeProfiles;
 use super::waste::{NodeWaste, Waste, WasteModel};
 use crate::capacity::{Capacity, ClusterCapacity, NodeCapacity};
@@ -106,16 +106,7 @@ impl<'a> TargetCluster<'a> {
         frame: Option<&'a ClusterCapacity>,
         cached: Option<CachedCluster>,
     ) -> Self {
-        let name = &cluster.info.name;
-        let in_flight = frame.map_or_else(InFlight::new, |frame| {
-            let found = in_flight(
-                state.attempts_missing_from_frame(name, cluster.incarnation, frame.watermark),
-                cluster,
-                frame,
-            );
-            debug_assert_eq!(found, in_flight(state.live_in(name), cluster, frame), "the frame includes all others");
-            found
-        });
+        let in_flight = frame.map_or_else(InFlight::new, |frame| missing_from_frame(state, cluster, frame));
         let nodes = frame.map(|frame| &frame.nodes);
         let (summary, free_capacity) = ClusterSummary::of(nodes, cluster.accepts_members(), in_flight, cached);
         Self {
@@ -339,6 +330,25 @@ impl<'a> TargetClusters<'a> {
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (&'a ClusterName, &mut TargetCluster<'a>)> {
         self.0.iter_mut().map(|(name, target)| (*name, target))
     }
+}
+
+/// Returns the nodes of a frame that accept members, with what is free on them. For a single pass over them,
+/// this is much faster than making a target.
+pub(crate) fn open_nodes<'a>(
+    state: &State,
+    cluster: &Cluster,
+    frame: &'a ClusterCapacity,
+) -> impl Iterator<Item = (&'a NodeCapacity, FreeResources)> + use<'a> {
+    let in_flight = missing_from_frame(state, cluster, frame);
+    frame.nodes.iter().filter_map(move |node| Some((node, unassigned(node, &in_flight)?)))
+}
+
+fn missing_from_frame(state: &State, cluster: &Cluster, frame: &ClusterCapacity) -> InFlight {
+    let name = &cluster.info.name;
+    let found =
+        in_flight(state.attempts_missing_from_frame(name, cluster.incarnation, frame.watermark), cluster, frame);
+    debug_assert_eq!(found, in_flight(state.live_in(name), cluster, frame), "the frame includes all others");
+    found
 }
 
 /// Returns the members that the frame does not include: those that a command above its watermark

@@ -191,7 +191,7 @@ fn changed_rows(before: &Nodes, now: &Nodes) -> Option<Vec<u32>> {
 }
 
 /// Returns what is free on a node without the members in flight, or `None` if it accepts no members.
-fn unassigned(node: &NodeCapacity, in_flight: &InFlight) -> Option<FreeResources> {
+pub(super) fn unassigned(node: &NodeCapacity, in_flight: &InFlight) -> Option<FreeResources> {
     Some(in_flight.get(&node.name).into_iter().flatten().fold(free_now(node)?, without_members))
 }
 

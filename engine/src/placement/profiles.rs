@@ -40,11 +40,6 @@ impl NodeProfiles {
         self.all.partition_point(|(zone, traits)| (zone, traits) < (&node.zone, &node.traits)) as ProfileId
     }
 
-    /// Returns true if nodes of this profile have a taint.
-    pub(crate) fn is_tainted(&self, id: ProfileId) -> bool {
-        self.all[id as usize].1.as_ref().is_some_and(|traits| !traits.taints.is_empty())
-    }
-
     /// Returns how a group accepts and prefers the profiles.
     pub(crate) fn ranks(&self, need: &GroupNeed) -> ProfileRanks {
         let has_no_wishes = need.constraints.is_none() && need.zones.require.is_empty() && need.zones.prefer.is_empty();

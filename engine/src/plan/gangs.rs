@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use protocol::sku::Sku;
 use serde::{Deserialize, Serialize};
 
-use crate::capacity::Capacity;
-use crate::placement::clusters::{TargetCluster, TargetClusters};
-use crate::state::State;
+use crate::capacity::{Capacity, ClusterCapacity};
+use crate::placement::clusters::open_nodes;
+use crate::state::{Cluster, State};
 
 /// A question for the number of gangs that fit now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,11 +37,10 @@ pub struct GangAnswer {
 /// are lost, closed, or whose capacity is stale, nor on tainted nodes.
 pub fn gangs(state: &State, capacity: &Capacity, question: &GangQuestion) -> GangAnswer {
     let mut answer = GangAnswer { fits: BTreeMap::new(), largest: 0 };
-    for (name, target) in TargetClusters::new(state, capacity).iter() {
-        let is_usable = target.cluster.lost_since.is_none()
-            && target.cluster.accepts_members()
-            && target.frame.is_some_and(|frame| frame.fresh);
-        let nodes = if is_usable { nodes_by_model(target, question) } else { BTreeMap::new() };
+    for (name, cluster) in &state.clusters {
+        let is_usable = cluster.lost_since.is_none() && cluster.accepts_members();
+        let frame = capacity.clusters.get(name).filter(|frame| is_usable && frame.fresh);
+        let nodes = frame.map(|frame| nodes_by_model(state, cluster, frame, question)).unwrap_or_default();
         let gangs: u64 = nodes.values().map(|nodes| nodes / u64::from(question.nodes.max(1))).sum();
         let largest = nodes.values().copied().max().unwrap_or(0);
         answer.fits.insert(name.to_string(), narrow(gangs));
@@ -52,22 +51,23 @@ pub fn gangs(state: &State, capacity: &Capacity, question: &GangQuestion) -> Gan
 
 /// Returns the number of nodes with that many free GPUs, by model. If the question is for none, all
 /// nodes are together.
-fn nodes_by_model(target: &TargetCluster<'_>, question: &GangQuestion) -> BTreeMap<Option<u16>, u64> {
+fn nodes_by_model<'a>(
+    state: &State,
+    cluster: &Cluster,
+    frame: &'a ClusterCapacity,
+    question: &GangQuestion,
+) -> BTreeMap<Option<&'a Sku>, u64> {
     let wanted = u64::from(question.gpus_per_node) * 1000;
     let mut nodes = BTreeMap::new();
-    for (class, count) in
-        target.free_capacity.classes().filter(|(class, _)| !target.profiles().is_tainted(class.profile))
-    {
-        let model = target.sku(class.sku);
-        let is_wanted = match &question.sku {
+    for (node, free) in open_nodes(state, cluster, frame).filter(|(node, _)| node.taints().is_empty()) {
+        let model = node.sku.as_ref();
+        let is_wanted = || match &question.sku {
             Some(_) => model == question.sku.as_ref(),
             // Slices must be named.
             None => wanted == 0 || model.is_none_or(Sku::is_whole_gpu),
         };
-        let free = class.free();
-        if is_wanted && free.sharing.takes(wanted).is_some() && free.devices() * 1000 >= wanted {
-            let model = class.sku.filter(|_| wanted > 0);
-            *nodes.entry(model).or_default() += count;
+        if free.sharing.takes(wanted).is_some() && free.devices() * 1000 >= wanted && is_wanted() {
+            *nodes.entry(model.filter(|_| wanted > 0)).or_default() += 1;
         }
     }
     nodes

@@ -7,13 +7,12 @@
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-use prost::Message;
 use prost::encoding::{WireType, decode_key, decode_varint};
 use protocol::ids::UnixMs;
 use serde_json::{Map, Value};
 
 use super::super::object::in_seconds;
-use super::{Envelope, MAGIC, malformed};
+use super::{Envelope, malformed};
 use crate::errors::ApiError;
 use crate::words;
 
@@ -42,8 +41,8 @@ enum Wire<'a> {
 
 /// Parses a body that has a Job.
 pub fn parse_job(body: &[u8]) -> Result<Value, ApiError> {
-    let body = body.strip_prefix(MAGIC).ok_or_else(|| malformed("the body does not begin with \"k8s\""))?;
-    let Envelope { type_meta, raw } = Envelope::decode(body).map_err(malformed)?;
+    let Envelope { type_meta, raw } =
+        Envelope::of(body).ok_or_else(|| malformed("the body does not begin with \"k8s\""))??;
     let mut job = message("Job", &raw).map_err(malformed)?;
     job.extend([("apiVersion".into(), type_meta.api_version.into()), ("kind".into(), type_meta.kind.into())]);
     Ok(job.into())

@@ -29,10 +29,16 @@ struct TypeMeta {
     kind: String,
 }
 
+impl Envelope {
+    /// Opens a body. Returns `None` if it is not in Kubernetes' envelope.
+    fn of(body: &[u8]) -> Option<Result<Self, ApiError>> {
+        Some(Self::decode(body.strip_prefix(MAGIC)?).map_err(malformed))
+    }
+}
+
 /// Decodes a body in Kubernetes' envelope. Returns `None` for other bodies.
 pub fn from_protobuf<T: Message + Default>(body: &[u8]) -> Option<Result<T, ApiError>> {
-    let decoded = Envelope::decode(body.strip_prefix(MAGIC)?).and_then(|envelope| T::decode(&*envelope.raw));
-    Some(decoded.map_err(malformed))
+    Some(Envelope::of(body)?.and_then(|envelope| T::decode(&*envelope.raw).map_err(malformed)))
 }
 
 fn malformed(problem: impl std::fmt::Display) -> ApiError {

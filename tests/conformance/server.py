@@ -109,11 +109,13 @@ class Server:
             )
 
         # `diff` reads an object twice, and would also show that the planner has changed its status in between.
-        while True:
+        for _ in range(20):
             before = run("get -o json -f -").stdout if line.startswith("diff") else None
             done = run(line)
             if before is None or before == run("get -o json -f -").stdout:
                 break
+        else:
+            raise AssertionError(f"kubectl {line}: the object keeps changing")
         # Tidewater warns that no cluster can run the workload.
         errors = re.sub(r"(?m)^Warning: .*cluster.*\n", "", done.stderr)
         if line.endswith("-o json") and done.returncode == 0:

@@ -1,11 +1,12 @@
 //! `/metrics` in the OpenMetrics format. Counters of the API are kept here; gauges are computed
 //! from the state for each scrape.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Instant;
 
 use axum::extract::{MatchedPath, Request};
-use axum::http::{Method, header};
+use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use prometheus_client::encoding::text;
 use prometheus_client::metrics::counter::Counter;
@@ -20,6 +21,8 @@ use super::supply::{self, ClusterPhase};
 use coordinator::handle::{Consistency, ProposeError, ReplicaStatus, View};
 
 type Labels = Vec<(&'static str, String)>;
+/// Labels that are made for each request, and so should need no allocation.
+type RequestLabels<const N: usize> = [(&'static str, Cow<'static, str>); N];
 
 /// The upper bounds of the latency histogram, in seconds.
 const BUCKETS: [f64; 11] = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 2.5, 10.0];
@@ -32,9 +35,9 @@ fn histogram() -> Histogram {
 #[derive(Debug)]
 pub struct HttpMetrics {
     registry: Registry,
-    requests: Family<Labels, Counter>,
-    latency: Family<Labels, Histogram, fn() -> Histogram>,
-    proposals: Family<Labels, Counter>,
+    requests: Family<RequestLabels<3>, Counter>,
+    latency: Family<RequestLabels<2>, Histogram, fn() -> Histogram>,
+    proposals: Family<RequestLabels<1>, Counter>,
 }
 
 impl Default for HttpMetrics {
@@ -66,14 +69,14 @@ impl HttpMetrics {
             Err(ProposeError::TooLarge { .. }) => "too_large",
             Err(ProposeError::ShuttingDown) => "shutting_down",
         };
-        self.proposals.get_or_create(&vec![("result", result.to_owned())]).inc();
+        self.proposals.get_or_create(&[("result", result.into())]).inc();
     }
 }
 
 /// Measures a request. The label is the pattern of the route, not the path, so that names don't
 /// create new time series.
 pub struct RequestTimer {
-    labels: Labels,
+    labels: RequestLabels<2>,
     started: Instant,
 }
 
@@ -82,18 +85,16 @@ impl RequestTimer {
     pub fn begin(request: &Request) -> Self {
         let route = request.extensions().get::<MatchedPath>().map_or("none", MatchedPath::as_str).to_owned();
         // Clients can invent methods, which must not create time series either.
-        let known =
-            [Method::GET, Method::HEAD, Method::POST, Method::PUT, Method::PATCH, Method::DELETE, Method::OPTIONS];
-        let method = known.iter().find(|known| *known == request.method()).map_or("other", Method::as_str).to_owned();
-        Self { labels: vec![("method", method), ("route", route)], started: Instant::now() }
+        let known = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
+        let method = known.into_iter().find(|known| request.method() == known).unwrap_or("other");
+        Self { labels: [("method", method.into()), ("route", route.into())], started: Instant::now() }
     }
 
     /// Records the request and its duration.
     pub fn end(self, metrics: &HttpMetrics, response: &Response) {
-        let mut labels = self.labels;
-        metrics.latency.get_or_create(&labels).observe(self.started.elapsed().as_secs_f64());
-        labels.push(("code", response.status().as_str().to_owned()));
-        metrics.requests.get_or_create(&labels).inc();
+        metrics.latency.get_or_create(&self.labels).observe(self.started.elapsed().as_secs_f64());
+        let [method, route] = self.labels;
+        metrics.requests.get_or_create(&[method, route, ("code", response.status().as_str().to_owned().into())]).inc();
     }
 }
 

@@ -17,7 +17,7 @@ const LISTS: [&str; 2] = ["List", "WorkloadList"];
 
 /// The workloads of a request.
 pub enum Submitted {
-    Single(Entry),
+    Single(Box<Entry>),
     /// The items of a list, or the workloads of several documents.
     List(Vec<Entry>),
 }
@@ -99,7 +99,7 @@ fn single(body: &RequestBody) -> Result<Submitted, ApiError> {
     let mut workload = [body.parse_single::<WorkloadObject>()?];
     reread_yaml(body, &mut workload);
     let [workload] = workload;
-    Ok(Submitted::Single(workload.into()))
+    Ok(Submitted::Single(Box::new(workload.into())))
 }
 
 fn reread_yaml(body: &RequestBody, workloads: &mut [WorkloadObject]) {
@@ -113,7 +113,7 @@ fn read_as_file(body: &RequestBody, namespace: Option<&Namespace>) -> Result<Sub
     let context = Context { namespace: namespace.map(|name| (name, "the namespace in the path")), models: None };
     let mut entries = manifest::read_workloads(&source, context).map_err(|problems| error(&problems))?;
     Ok(match entries.len() {
-        1 if !source[0].has_list && namespace.is_some() => Submitted::Single(entries.remove(0)),
+        1 if !source[0].has_list && namespace.is_some() => Submitted::Single(Box::new(entries.remove(0))),
         _ => Submitted::List(entries),
     })
 }

@@ -111,16 +111,17 @@ pub(crate) struct Created {
     pub warnings: Vec<String>,
 }
 
-/// Admits and submits a workload.
+/// Admits and submits a workload. It is boxed, because each future on the way would copy it.
 pub(crate) async fn create_one(
     api: &Api,
-    entry: Entry,
+    mut entry: Box<Entry>,
     namespace: Namespace,
     metadata: Option<ClientMetadata>,
     dry_run: DryRun,
 ) -> Result<Created, ApiError> {
-    let (Entry { workload: mut object, warnings: mut all_warnings, .. }, key, uid) =
-        admit(api, entry, namespace).await?;
+    let (key, uid);
+    (entry, key, uid) = admit(api, entry, namespace).await?;
+    let (mut all_warnings, object) = (std::mem::take(&mut entry.warnings), &mut entry.workload);
     api.note_objects([(&key, None)]);
     // The specification is moved into the command, so that it is copied only once.
     let spec = Box::new(std::mem::take(&mut object.spec));
@@ -157,14 +158,18 @@ pub(crate) async fn create_one(
         object.metadata.uid = Some(uid);
         object.metadata.resource_version = Some(version.to_string());
         object.status = None;
-        Box::new(object)
+        Box::new(object.clone())
     });
     Ok(Created { shown, is_new: !existed, warnings: all_warnings })
 }
 
 /// Admits a workload, on another thread if it has a manifest.
-async fn admit(api: &Api, mut entry: Entry, namespace: Namespace) -> Result<(Entry, WorkloadKey, Uid), ApiError> {
-    let mut admission = Admission::of(api, std::slice::from_ref(&entry)).await?;
+async fn admit(
+    api: &Api,
+    mut entry: Box<Entry>,
+    namespace: Namespace,
+) -> Result<(Box<Entry>, WorkloadKey, Uid), ApiError> {
+    let mut admission = Admission::of(api, std::slice::from_ref(&*entry)).await?;
     let is_slow = admission.is_slow();
     let admit = move || admission.admit(&mut entry, namespace).map(|(key, uid)| (entry, key, uid));
     if is_slow { Box::pin(api.compute(admit)).await? } else { admit() }
@@ -210,8 +215,11 @@ pub(super) fn warning_headers(warnings: &[String]) -> HeaderMap {
     for warning in warnings {
         let mut text = String::with_capacity(warning.len().min(MAX_WARNING_LENGTH) + 16) + "299 - \"";
         for c in warning.chars().take(MAX_WARNING_LENGTH) {
-            text.extend(matches!(c, '"' | '\\').then_some('\\'));
-            text.push(if c.is_ascii_graphic() || c == ' ' { c } else { '?' });
+            match c {
+                '"' | '\\' => text.extend(['\\', c]),
+                ' '..='~' => text.push(c),
+                _ => text.push('?'),
+            }
         }
         if let Ok(value) = HeaderValue::try_from(text + "\"") {
             headers.append(HeaderName::from_static("warning"), value);

@@ -2,7 +2,8 @@
 
 use std::time::SystemTime;
 
-use axum::http::{StatusCode, header};
+use axum::body::Body;
+use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use protocol::api::ListMetadata;
 use protocol::ids::LogIndex;
@@ -161,8 +162,8 @@ impl Format {
 }
 
 /// Returns a response with JSON text.
-pub fn json_response(code: StatusCode, text: String) -> Response {
-    (code, [(header::CONTENT_TYPE, "application/json")], text).into_response()
+pub fn json_response(code: StatusCode, text: impl Into<Body>) -> Response {
+    (code, [(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))], text.into()).into_response()
 }
 
 fn only_metadata(object: &Value) -> Value {

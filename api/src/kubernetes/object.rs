@@ -65,7 +65,7 @@ impl<'a, Spec, Status> Object<'a, Spec, Status> {
 
 /// Removes the fraction of a second from a timestamp, which Kubernetes' don't have.
 pub fn in_seconds(timestamp: &str) -> String {
-    timestamp.split_once('.').map_or_else(|| timestamp.to_owned(), |(seconds, _)| format!("{seconds}Z"))
+    timestamp.split_once('.').map_or_else(|| timestamp.to_owned(), |(seconds, _)| [seconds, "Z"].concat())
 }
 
 /// Converts an object of the API.
@@ -76,6 +76,13 @@ pub fn to_json(object: &impl Serialize) -> Value {
 /// Returns an object of the API as JSON text.
 pub fn to_text(object: &impl Serialize) -> String {
     serde_json::to_string(object).expect("the API's objects have text keys only, so they serialise")
+}
+
+/// Returns a response's object as JSON text. Its buffer has the usual size from the start.
+pub fn to_response_text(object: &impl Serialize) -> Vec<u8> {
+    let mut text = Vec::with_capacity(2048);
+    serde_json::to_writer(&mut text, object).expect("the API's objects have text keys only, so they serialise");
+    text
 }
 
 /// Returns a field of an object's metadata; empty if it has none.

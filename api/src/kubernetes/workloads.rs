@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 
 use super::call::Call;
 use super::format::Format;
-use super::object::{name_of, to_json, to_text, version_of};
+use super::object::{name_of, to_json, to_response_text, version_of};
 use super::selector::Selector;
 use super::views::{Projection, job_selector, workload_object};
 use crate::archive::FoundWorkload;
@@ -60,10 +60,10 @@ impl Stored {
         }
     }
 
-    pub fn into_text(self, format: Format) -> String {
+    pub fn into_text(self, format: Format) -> Vec<u8> {
         match self {
-            Self::Workload(copy) if format.is_whole() => to_text(&workload_object(&copy, None)),
-            other => format.single(&other.into_json()),
+            Self::Workload(copy) if format.is_whole() => to_response_text(&workload_object(&copy, None)),
+            other => format.single(&other.into_json()).into(),
         }
     }
 }
@@ -75,9 +75,9 @@ pub async fn create(
     new: &Value,
     client: ClientMetadata,
 ) -> Result<(Stored, Vec<String>), ApiError> {
-    let (name, workload) = (name_of(new), workload(call, projection, new)?);
+    let (name, entry) = (name_of(new), Box::new(workload(call, projection, new)?.into()));
     let key = key(call, name).ok_or_else(|| call.kind.not_found(name))?;
-    let created = create_one(&call.api, workload.into(), key.namespace, Some(client), call.dry_run).await;
+    let created = create_one(&call.api, entry, key.namespace, Some(client), call.dry_run).await;
     let Created { shown, warnings, .. } = created.map_err(|error| match error {
         ApiError::AlreadyExists(_) => call.kind.exists(name),
         other => in_own_fields(call, projection, name, other),

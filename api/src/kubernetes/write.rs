@@ -2,7 +2,7 @@
 //! still the latest.
 
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use coordinator::handle::Consistency;
 use manifest::NamePrefix;
 use protocol::api::ClientMetadata;
@@ -39,7 +39,9 @@ struct Written {
 
 impl Written {
     fn response(self, call: &Call) -> Response {
-        (warning_headers(&self.warnings), json_response(self.code, self.object.into_text(call.format))).into_response()
+        let mut response = json_response(self.code, self.object.into_text(call.format));
+        response.headers_mut().extend(warning_headers(&self.warnings));
+        response
     }
 }
 

@@ -129,7 +129,7 @@ fn is_refusal(code: u16) -> bool {
 }
 
 fn shortened(text: &str) -> String {
-    text.chars().take(MAX_TEXT).collect()
+    text[..text.char_indices().nth(MAX_TEXT).map_or(text.len(), |(at, _)| at)].to_owned()
 }
 
 /// `GET /audit?user=&since=1d&limit=`: the latest events of this replica, oldest first.

@@ -13,10 +13,9 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::kinds::Kind;
-use super::object::{Object, in_seconds, to_json};
+use super::object::{Object, to_json};
 use super::selector::Selector;
 use crate::objects::WorkloadCopy;
-use crate::words;
 pub use native::{job_phase, job_selector};
 pub use pods::{WORKLOAD_LABEL, member_of};
 
@@ -113,7 +112,7 @@ fn metadata(copy: &WorkloadCopy) -> Metadata {
 }
 
 fn timestamp(at: UnixMs) -> String {
-    in_seconds(&words::timestamp(at))
+    at.date().to_string()
 }
 
 fn conditions(copy: &WorkloadCopy, message: &str) -> Vec<Condition> {

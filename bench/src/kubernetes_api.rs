@@ -2,9 +2,11 @@
 //! workloads from the same client, over HTTPS, one server after the other. Both sync each write, and log it for
 //! audits. The coordinator's limits for each user are lifted.
 //!
-//! Half of the objects are created by few clients, and half by enough to keep either server busy while its disk
-//! syncs. A server's rate of creations is the higher of the two.
+//! A third of the objects is created through kube-rs. That takes a fifth of the CPU at Tidewater's rate, so the
+//! others are created over plain connections: a third over few, and a third over enough to keep either server busy
+//! while its disk syncs. A server's rate of creations is the highest of the three.
 
+use std::cell::RefCell;
 use std::ops::Range;
 use std::path::Path;
 use std::pin::Pin;
@@ -17,16 +19,20 @@ use futures_util::{AsyncBufRead, AsyncBufReadExt, StreamExt, TryStreamExt, strea
 use http::Request;
 use kube::Client;
 use serde_json::{Map, Value, json};
-use testbed::{Binaries, ControlPlane, Settings};
+use testbed::{Binaries, ControlPlane, ServerAccess, Settings};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
 
+use crate::clients::connection::Connection;
 use crate::federation::Federation;
 use crate::result::{Figures, load_average, round, table};
 
 const CLIENTS: usize = 64;
 const MANY_CLIENTS: usize = 512;
-const FIGURES: [&str; 5] = ["creates", "creates_64", "creates_512", "list", "fanout"];
+const FIGURES: [&str; 6] = ["creates", "creates_kube_rs", "creates_64", "creates_512", "list", "fanout"];
 const LIMITS: &str =
     "limits: {requestsPerSecond: 1000000, bytesPerSecond: 100Gi, connections: 2000, queuedWorkloads: 1000000}";
+const USER_AGENT: &str = "bench kubernetes";
 const TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Copy)]
@@ -70,7 +76,7 @@ async fn tidewater(program: &Path, folder: &Path, sizes: Sizes) -> Result<[f64; 
     federation.leader().await?;
     let kubeconfig = folder.join("kubeconfig");
     std::fs::write(&kubeconfig, ca.admin_kubeconfig(&format!("https://{}", federation.replicas[0].http))?)?;
-    measure(&testbed::connect(&kubeconfig).await?, sizes).await
+    measure(&kubeconfig, sizes).await
 }
 
 async fn api_server(folder: &Path, sizes: Sizes) -> Result<[f64; FIGURES.len()]> {
@@ -88,13 +94,14 @@ async fn api_server(folder: &Path, sizes: Sizes) -> Result<[f64; FIGURES.len()]>
     // For five seconds after a CRD is established, the API server delays each creation by two.
     tokio::time::sleep(Duration::from_secs(6)).await;
     testbed::make_namespace(&plane.client(), "watched").await?;
-    let rates = measure(&plane.client(), sizes).await;
+    let rates = measure(&plane.kubeconfig(), sizes).await;
     plane.stop();
     rates
 }
 
 /// Returns created objects, listed objects and delivered events per second.
-async fn measure(client: &Client, sizes: Sizes) -> Result<[f64; FIGURES.len()]> {
+async fn measure(kubeconfig: &Path, sizes: Sizes) -> Result<[f64; FIGURES.len()]> {
+    let (client, access) = (&testbed::connect(kubeconfig).await?, testbed::server_access(kubeconfig).await?);
     let per_s = |count: usize, began: Instant| count as f64 / began.elapsed().as_secs_f64();
     let list: Value = client.request(get("watched", "limit=1")?).await?;
     let version = &list["metadata"]["resourceVersion"];
@@ -106,13 +113,11 @@ async fn measure(client: &Client, sizes: Sizes) -> Result<[f64; FIGURES.len()]> 
     tokio::time::timeout(TIMEOUT, both).await.context("the watchers miss events")??;
     let fanout = per_s(sizes.watchers * sizes.events, began);
 
-    let half = sizes.objects / 2;
-    let mut creates = [0.0; 2];
-    for (round, clients) in [CLIENTS, MANY_CLIENTS].into_iter().enumerate() {
-        let began = Instant::now();
-        create(client, "default", round * half..(round + 1) * half, clients).await?;
-        creates[round] = per_s(half, began);
-    }
+    let (third, began) = (sizes.objects / 3, Instant::now());
+    create(client, "default", 0..third, CLIENTS).await?;
+    let kube_rs = per_s(third, began);
+    let few = create_plainly(&access, third..2 * third, CLIENTS).await?;
+    let many = create_plainly(&access, 2 * third..sizes.objects, MANY_CLIENTS).await?;
 
     let mut lists = vec![];
     for _ in 0..3 {
@@ -122,29 +127,57 @@ async fn measure(client: &Client, sizes: Sizes) -> Result<[f64; FIGURES.len()]> 
         ensure!(bytes > 500 * sizes.objects, "a list has only {bytes} bytes");
     }
     lists.sort_by(f64::total_cmp);
-    Ok([creates[0].max(creates[1]), creates[0], creates[1], lists[1], fanout])
+    Ok([kube_rs.max(few).max(many), kube_rs, few, many, lists[1], fanout])
 }
 
 fn request(namespace: &str, query: &str) -> http::request::Builder {
     let uri = format!("{}/namespaces/{namespace}/workloads?{query}", api::ROOT);
-    Request::builder().uri(uri).header("user-agent", "bench kubernetes").header("content-type", "application/json")
+    Request::builder().uri(uri).header("user-agent", USER_AGENT).header("content-type", "application/json")
 }
 
 fn get(namespace: &str, query: &str) -> Result<Request<Vec<u8>>> {
     Ok(request(namespace, query).body(vec![])?)
 }
 
+fn workload(number: usize) -> String {
+    let metadata = format!(r#"{{"name":"w{number}","labels":{{"team":"research"}}}}"#);
+    let spec = r#"{"batch":{"command":["python","train.py"],"groups":[{"cpu":8,"memory":"64Gi","gpus":1}]}}"#;
+    format!(r#"{{"apiVersion":"tidewater.dev/v1","kind":"Workload","metadata":{metadata},"spec":{spec}}}"#)
+}
+
 async fn create(client: &Client, namespace: &str, numbers: Range<usize>, clients: usize) -> Result<()> {
     let create = async |number| {
-        let metadata = format!(r#"{{"name":"w{number}","labels":{{"team":"research"}}}}"#);
-        let spec = r#"{"batch":{"command":["python","train.py"],"groups":[{"cpu":8,"memory":"64Gi","gpus":1}]}}"#;
-        let object =
-            format!(r#"{{"apiVersion":"tidewater.dev/v1","kind":"Workload","metadata":{metadata},"spec":{spec}}}"#);
-        anyhow::Ok(
-            client.request_text(request(namespace, "").method("POST").body(object.into_bytes())?).await.map(drop)?,
-        )
+        let request = request(namespace, "").method("POST").body(workload(number).into_bytes())?;
+        anyhow::Ok(client.request_text(request).await.map(drop)?)
     };
     stream::iter(numbers).map(create).buffer_unordered(clients).try_collect().await
+}
+
+/// Creates workloads over connections that are opened first. Returns their number per second.
+async fn create_plainly(access: &ServerAccess, numbers: Range<usize>, clients: usize) -> Result<f64> {
+    let server = access.url.authority().context("the server has no address")?;
+    let connect = async |_| {
+        let stream = TcpStream::connect(server.as_str()).await?;
+        stream.set_nodelay(true)?;
+        let name = server.host().to_owned().try_into()?;
+        anyhow::Ok(Connection::new(TlsConnector::from(access.tls.clone()).connect(name, stream).await?))
+    };
+    let connections: Vec<_> = stream::iter(0..clients).map(connect).buffered(CLIENTS).try_collect().await?;
+    let token = access.token.as_ref().map(|token| format!("authorization: Bearer {token}\r\n")).unwrap_or_default();
+    let head = &format!(
+        "POST {}/namespaces/default/workloads HTTP/1.1\r\nhost: {server}\r\nuser-agent: {USER_AGENT}\r\n\
+         content-type: application/json\r\n{token}",
+        api::ROOT
+    );
+    let (count, numbers, began) = (numbers.len(), &RefCell::new(numbers), Instant::now());
+    let create = |mut connection: Connection<_>| async move {
+        for body in std::iter::from_fn(|| numbers.borrow_mut().next()).map(workload) {
+            connection.exchange(&format!("{head}content-length: {}\r\n\r\n{body}", body.len()), "201").await?;
+        }
+        anyhow::Ok(())
+    };
+    try_join_all(connections.into_iter().map(create)).await?;
+    Ok(count as f64 / began.elapsed().as_secs_f64())
 }
 
 /// Reads a response, and returns its size.

@@ -43,6 +43,25 @@ pub async fn connect(kubeconfig: &Path) -> Result<Client, ClientError> {
     client(&config).map_err(|cause| ClientError::Kubeconfig { file: kubeconfig.to_owned(), cause })
 }
 
+/// What a client of another kind needs to reach a server.
+#[derive(Debug)]
+pub struct ServerAccess {
+    /// The server's address.
+    pub url: Uri,
+    /// Its CA, and the user's certificate if there is one.
+    pub tls: Arc<rustls::ClientConfig>,
+    /// The user's token.
+    pub token: Option<String>,
+}
+
+/// Reads the server and the credentials of a kubeconfig's current context.
+pub async fn server_access(kubeconfig: &Path) -> Result<ServerAccess, ClientError> {
+    let config = read(kubeconfig).await?;
+    let tls = tls(&config).map_err(|cause| ClientError::Kubeconfig { file: kubeconfig.to_owned(), cause })?;
+    let token = config.auth_info.token.map(|token| token.expose_secret().to_owned());
+    Ok(ServerAccess { url: config.cluster_url, tls: tls.into(), token })
+}
+
 /// Creates a namespace.
 pub async fn make_namespace(client: &Client, name: &str) -> kube::Result<()> {
     let mut namespace = Namespace::default();
@@ -89,17 +108,7 @@ async fn read(kubeconfig: &Path) -> Result<Config, ClientError> {
 }
 
 fn client(config: &Config) -> Result<Client, String> {
-    if config.accept_invalid_certs {
-        return Err("insecure-skip-tls-verify is not supported; give its certificate-authority instead".to_owned());
-    }
-    let tls = rustls::ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .map_err(|e| e.to_string())?
-        .with_root_certificates(roots(config)?);
-    let tls = match identity(&config.auth_info)? {
-        Some((chain, key)) => tls.with_client_auth_cert(chain, key).map_err(|e| e.to_string())?,
-        None => tls.with_no_client_auth(),
-    };
+    let tls = tls(config)?;
     let mut tcp = HttpConnector::new();
     tcp.enforce_http(false);
     tcp.set_nodelay(true);
@@ -114,6 +123,20 @@ fn client(config: &Config) -> Result<Client, String> {
         .map_err(BoxError::from)
         .service(Pool::builder(TokioExecutor::new()).build(https));
     Ok(Client::new(service, config.default_namespace.clone()))
+}
+
+fn tls(config: &Config) -> Result<rustls::ClientConfig, String> {
+    if config.accept_invalid_certs {
+        return Err("insecure-skip-tls-verify is not supported; give its certificate-authority instead".to_owned());
+    }
+    let tls = rustls::ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .map_err(|e| e.to_string())?
+        .with_root_certificates(roots(config)?);
+    match identity(&config.auth_info)? {
+        Some((chain, key)) => tls.with_client_auth_cert(chain, key).map_err(|e| e.to_string()),
+        None => Ok(tls.with_no_client_auth()),
+    }
 }
 
 fn roots(config: &Config) -> Result<RootCertStore, String> {

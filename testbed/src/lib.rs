@@ -22,7 +22,7 @@ pub mod process;
 
 pub use build::{Binaries, BuildError, Tool};
 pub use cargo::cargo;
-pub use client::{connect, drivers_may_make_executors, make_namespace};
+pub use client::{ServerAccess, connect, drivers_may_make_executors, make_namespace, server_access};
 pub use control_plane::{Component, ControlPlane, Settings, StartError, free_port};
 pub use fake::FakeNodes;
 pub use images::{Image, ImageError, Images};

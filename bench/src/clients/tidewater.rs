@@ -2,10 +2,10 @@
 
 use std::net::SocketAddr;
 
-use anyhow::{Context, Result, bail};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use anyhow::{Context, Result};
 use tokio::net::TcpStream;
 
+use super::connection::Connection;
 use crate::load::Client;
 
 /// Returns the manifest of a small batch workload, as a user would submit it.
@@ -37,10 +37,8 @@ impl Client for ListSubmitter {
 
 /// One connection.
 pub struct Submitter {
-    stream: TcpStream,
+    connection: Connection<TcpStream>,
     name: String,
-    request: Vec<u8>,
-    answer: Vec<u8>,
 }
 
 impl Submitter {
@@ -48,7 +46,7 @@ impl Submitter {
     pub async fn connect(address: SocketAddr, name: String) -> Result<Self> {
         let stream = TcpStream::connect(address).await.with_context(|| format!("cannot connect to {address}"))?;
         stream.set_nodelay(true)?;
-        Ok(Self { stream, name, request: Vec::new(), answer: Vec::new() })
+        Ok(Self { connection: Connection::new(stream), name })
     }
 
     /// Submits a workload with this name. Returns once it was accepted.
@@ -58,21 +56,12 @@ impl Submitter {
 
     /// Submits this manifest. Returns once it was accepted.
     pub async fn post(&mut self, body: &str) -> Result<()> {
-        self.request.clear();
-        self.request.extend_from_slice(
-            format!(
-                "POST /apis/tidewater.dev/v1/namespaces/bench/workloads HTTP/1.1\r\nhost: localhost\r\n\
-                 content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
-                body.len()
-            )
-            .as_bytes(),
+        let request = format!(
+            "POST /apis/tidewater.dev/v1/namespaces/bench/workloads HTTP/1.1\r\nhost: localhost\r\n\
+             content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
+            body.len()
         );
-        self.stream.write_all(&self.request).await?;
-        self.read_answer().await?;
-        if !self.answer.starts_with(b"HTTP/1.1 201") {
-            bail!("not accepted: {}", String::from_utf8_lossy(&self.answer));
-        }
-        Ok(())
+        self.connection.exchange(&request, "201").await
     }
 
     /// Deletes the workload with this name.
@@ -86,41 +75,8 @@ impl Submitter {
     }
 
     async fn ask(&mut self, method: &str, path: &str) -> Result<()> {
-        let request = format!("{method} {path} HTTP/1.1\r\nhost: localhost\r\n\r\n");
-        self.stream.write_all(request.as_bytes()).await?;
-        self.read_answer().await?;
-        if !self.answer.starts_with(b"HTTP/1.1 200") {
-            bail!("{method} {path}: {}", String::from_utf8_lossy(&self.answer));
-        }
-        Ok(())
+        self.connection.exchange(&format!("{method} {path} HTTP/1.1\r\nhost: localhost\r\n\r\n"), "200").await
     }
-
-    /// Reads one response: its headers, and a body of the length that they announce.
-    async fn read_answer(&mut self) -> Result<()> {
-        self.answer.clear();
-        let mut whole = usize::MAX;
-        while self.answer.len() < whole {
-            self.answer.reserve(4096);
-            if self.stream.read_buf(&mut self.answer).await? == 0 {
-                bail!("the coordinator closed the connection");
-            }
-            if whole == usize::MAX
-                && let Some(end) = self.answer.windows(4).position(|four| four == b"\r\n\r\n")
-            {
-                whole = end + 4 + content_length(&self.answer[..end])?;
-            }
-        }
-        Ok(())
-    }
-}
-
-fn content_length(head: &[u8]) -> Result<usize> {
-    let head = std::str::from_utf8(head)?;
-    let of = |line: &str| {
-        let (name, value) = line.split_once(':')?;
-        name.eq_ignore_ascii_case("content-length").then(|| value.trim().parse().ok())?
-    };
-    head.lines().find_map(of).context("an answer without a content-length")
 }
 
 impl Client for Submitter {

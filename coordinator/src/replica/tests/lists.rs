@@ -35,3 +35,19 @@ fn the_items_of_a_list_count_together_against_the_storage_limits() {
         assert!(matches!(check(&["a", "b", "c"]), Err(Refusal::Full { .. })));
     }
 }
+
+#[test]
+fn watchers_get_all_changes_of_a_step_at_once_and_before_its_answers() {
+    let mut three = Three::new(Limits::default());
+    for (number, name) in (1..).zip(["a", "b", "c"]) {
+        three.handle(1, Input::Propose(RequestId(number), command(name, 0)));
+    }
+    // The entries go to the followers, and their confirmations come back.
+    (0..2).for_each(|_| _ = three.exchange());
+    let now = three.now();
+    let outputs = three.replicas[0].flush(now).unwrap();
+    assert!(
+        matches!(&outputs[..2], [Output::Changed(changes), Output::Proposed(..)] if changes.len() == 3),
+        "{outputs:?}"
+    );
+}

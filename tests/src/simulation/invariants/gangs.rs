@@ -19,11 +19,14 @@ pub(crate) struct Gangs {
     asked: BTreeMap<Uid, WorkloadSpec>,
     /// The edits of each workload that are in the log.
     edits: BTreeMap<Uid, Vec<EditableFields>>,
+    /// The fields that each edited workload has had on some replica. None are missed, because an edit is based on a
+    /// version that its client has read.
+    applied: BTreeMap<Uid, Vec<EditableFields>>,
 }
 
 impl Gangs {
     pub fn new(layout: &Layout) -> Self {
-        Self { layout: layout.clone(), asked: BTreeMap::new(), edits: BTreeMap::new() }
+        Self { layout: layout.clone(), asked: BTreeMap::new(), edits: BTreeMap::new(), applied: BTreeMap::new() }
     }
 
     fn check(&self, cluster: usize, order: &LaunchOrder, assignment: &Assignment, starts: bool) -> Result<(), String> {
@@ -36,7 +39,8 @@ impl Gangs {
             let pool = fields.pool.clone().or_else(|| Some(DEFAULT.clone().into()));
             order.spec == WorkloadSpec { pool, priority: fields.priority, ..spec.clone() }
         };
-        let edits = self.edits.get(&order.attempt.workload).into_iter().flatten();
+        let applied = self.applied.get(&order.attempt.workload).map_or(&[][..], Vec::as_slice);
+        let edits = self.edits.get(&order.attempt.workload).into_iter().flatten().filter(|edit| applied.contains(edit));
         if !edits.chain([&EditableFields::of(spec)]).any(is_ordered) {
             return Err("it is not what was submitted".into());
         }
@@ -87,6 +91,16 @@ impl Invariant for Gangs {
             }
             Fact::Entry { command: Command::Edit(edit), .. } => {
                 self.edits.entry(edit.uid).or_default().extend(edit.fields.clone());
+                Ok(())
+            }
+            Fact::Applied { state, changed } => {
+                for workload in changed.iter().filter_map(|key| state.workload(key)).filter(|w| w.edits > 0) {
+                    let (known, fields) =
+                        (self.applied.entry(workload.uid).or_default(), EditableFields::of(&workload.spec));
+                    if !known.contains(&fields) {
+                        known.push(fields);
+                    }
+                }
                 Ok(())
             }
             Fact::Taken { cluster, order, assignment } => self

@@ -6,8 +6,9 @@ use engine::Level;
 use engine::commands::{Command, Refusal};
 use protocol::ids::{ReplicaId, Term};
 
-use super::{Fatal, Output, PeerFrame, Replica};
+use super::{Fatal, Output, PeerFrame, Replica, command_of};
 use crate::handle::{Release, ReplicaStatus};
+use crate::raft::wire::RaftEntry;
 
 /// The time between two announcements: one second.
 pub(super) const ANNOUNCEMENT_TICKS: u64 = 40;
@@ -60,8 +61,12 @@ impl Replica {
         (self.is_new_federation() && to > self.state.level).then_some(Command::RaiseLevel { to })
     }
 
+    /// Returns true if no term has ever begun. After a start without a snapshot, a replica may lead before it
+    /// has applied its log.
     fn is_new_federation(&self) -> bool {
+        let begins_term = |entry: &RaftEntry| matches!(command_of(&entry.data), Some((Command::BeginTerm { .. }, _)));
         self.state.term == Term(0)
+            && !self.driver.store().log(self.state.applied.0 + 1, u64::MAX).iter().any(begins_term)
     }
 
     /// Rejects a command that some replica does not support.

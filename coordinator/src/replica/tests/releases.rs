@@ -105,3 +105,17 @@ fn what_not_all_know_is_refused_until_the_level_allows_it() {
     three.settle();
     assert!(three.replicas.iter().all(|replica| replica.state().rehearsals == 6), "the command and the rule count");
 }
+
+#[test]
+fn a_single_replica_without_a_snapshot_keeps_its_level_when_it_is_upgraded() {
+    let (disk, id) = (SimDisk::new(), ReplicaId(1));
+    Store::format(disk.clone(), id).unwrap();
+    for (boot, level) in [(1, Level(4)), (2, Level::LATEST), (3, Level(4))] {
+        let driver = Driver::open(DriverConfig::new(id, vec![id]), Store::open(disk.clone(), id).unwrap()).unwrap();
+        let mut settings = Settings::new(id, boot);
+        settings.release.level = level;
+        let mut replica = Replica::open(settings, driver).unwrap();
+        replica.flush(Now { mono: MonotonicMs(0), unix: UnixMs(0) }).unwrap();
+        assert_eq!((replica.leading_term(), replica.state().level), (Some(Term(boot)), Level(4)));
+    }
+}

@@ -103,7 +103,7 @@ macro_rules! name {
         // Names from the wire are checked like those that people write.
         impl Record for $name {
             fn write(&self, to: &mut record::Writer) {
-                to.text(self.as_str());
+                to.utf8(self.0.as_bytes());
             }
             fn read(from: &mut record::Reader<'_>) -> Result<Self, record::Fault> {
                 Self::new(from.text()?).map_err(record::Fault::refused)

@@ -1,9 +1,14 @@
 //! The decoder.
 
+use bytes::Bytes;
 use minicbor::Decoder;
-use minicbor::data::Type;
 
+use crate::write::{LIST, MAP, MAX_NARROW, UNSIGNED};
 use crate::{Fault, Record};
+
+const NULL: u8 = 0xf6;
+/// The bits of a head that have its major type.
+const MAJOR_TYPE: u8 = 0xe0;
 
 /// A decoder that limits the memory of the decoded value.
 #[derive(Debug)]
@@ -11,6 +16,8 @@ pub struct Reader<'b> {
     cbor: Decoder<'b>,
     limit: usize,
     memory: usize,
+    /// A copy of the input, once a value shares it.
+    shared: Option<Bytes>,
 }
 
 impl<'b> Reader<'b> {
@@ -18,7 +25,7 @@ impl<'b> Reader<'b> {
     /// input claims.
     #[inline]
     pub fn new(bytes: &'b [u8], limit: usize) -> Self {
-        Self { cbor: Decoder::new(bytes), limit, memory: 0 }
+        Self { cbor: Decoder::new(bytes), limit, memory: 0, shared: None }
     }
 
     /// Returns the number of decoded bytes.
@@ -27,25 +34,36 @@ impl<'b> Reader<'b> {
         self.cbor.position()
     }
 
+    /// Returns the bytes that were decoded since [`Self::used`] had this value.
+    #[inline]
+    pub fn since(&self, used: usize) -> &'b [u8] {
+        &self.cbor.input()[used..self.used()]
+    }
+
     /// Decodes an unsigned number.
     #[inline]
     pub fn u64(&mut self) -> Result<u64, Fault> {
-        self.small_number().map_or_else(|| Ok(self.cbor.u64()?), |number| Ok(number.into()))
+        self.narrow_head(UNSIGNED).map_or_else(|| Ok(self.cbor.u64()?), |number| Ok(number.into()))
     }
 
     /// Decodes a signed number.
     #[inline]
     pub fn i64(&mut self) -> Result<i64, Fault> {
-        self.small_number().map_or_else(|| Ok(self.cbor.i64()?), |number| Ok(number.into()))
+        self.narrow_head(UNSIGNED).map_or_else(|| Ok(self.cbor.i64()?), |number| Ok(number.into()))
     }
 
-    /// Decodes a number that is its own encoding, as nearly all keys of fields are.
+    /// Decodes a head of one byte, if one of this major type comes next. Nearly all keys and lengths are such heads,
+    /// for which a call of minicbor would cost more than the work.
     #[inline]
-    fn small_number(&mut self) -> Option<u8> {
-        let at = self.cbor.position();
-        let number = self.cbor.input().get(at).copied().filter(|byte| *byte < 24)?;
-        self.cbor.set_position(at + 1);
+    fn narrow_head(&mut self, major_type: u8) -> Option<u8> {
+        let number = self.peek().map(|head| head ^ major_type).filter(|number| usize::from(*number) <= MAX_NARROW)?;
+        self.cbor.set_position(self.used() + 1);
         Some(number)
+    }
+
+    #[inline]
+    fn peek(&self) -> Option<u8> {
+        self.cbor.input().get(self.used()).copied()
     }
 
     /// Decodes a boolean.
@@ -57,7 +75,7 @@ impl<'b> Reader<'b> {
     /// Returns true and skips the value if it is null.
     #[inline]
     pub fn null(&mut self) -> Result<bool, Fault> {
-        let is_null = self.cbor.datatype()? == Type::Null;
+        let is_null = self.peek() == Some(NULL);
         if is_null {
             self.cbor.null()?;
         }
@@ -80,17 +98,25 @@ impl<'b> Reader<'b> {
         Ok(bytes)
     }
 
+    /// Decodes bytes without an allocation of their own. All such results share one copy of the whole input.
+    #[inline]
+    pub fn shared_bytes(&mut self) -> Result<Bytes, Fault> {
+        let length = self.bytes()?.len();
+        let (input, end) = (self.cbor.input(), self.used());
+        Ok(self.shared.get_or_insert_with(|| Bytes::copy_from_slice(input)).slice(end - length..end))
+    }
+
     /// Begins a list of `T` and returns its length.
     #[inline]
     pub fn list<T>(&mut self) -> Result<usize, Fault> {
-        let length = self.cbor.array()?;
+        let length = self.narrow_head(LIST).map_or_else(|| self.cbor.array(), |length| Ok(Some(length.into())))?;
         self.length(length, size_of::<T>())
     }
 
     /// Begins a map and returns its length. Each key precedes its value.
     #[inline]
     pub fn map<K, V>(&mut self) -> Result<usize, Fault> {
-        let length = self.cbor.map()?;
+        let length = self.narrow_head(MAP).map_or_else(|| self.cbor.map(), |length| Ok(Some(length.into())))?;
         self.length(length, size_of::<(K, V)>())
     }
 
@@ -129,7 +155,7 @@ impl<'b> Reader<'b> {
     /// Begins a variant of this type.
     #[inline]
     pub fn variant(&mut self, kind: &'static str) -> Result<Variant, Fault> {
-        let has_content = self.cbor.datatype()? == Type::Map;
+        let has_content = self.peek().is_some_and(|head| head & MAJOR_TYPE == MAP);
         if has_content && self.map::<(), ()>()? != 1 {
             return Err(Fault::refused(format_args!("{kind}: a variant stands alone")));
         }

@@ -41,16 +41,16 @@ pub struct FieldsWriter {
 }
 
 /// The head of a map with fewer than 24 entries; the count is added to it.
-const MAP: u8 = 0xa0;
+pub(crate) const MAP: u8 = 0xa0;
 /// The head of a map with the count in the next byte.
 const WIDE_MAP: u8 = 0xb8;
-const MAX_NARROW: usize = 23;
+pub(crate) const MAX_NARROW: usize = 23;
 
 /// The major types of CBOR whose heads have a number.
-const UNSIGNED: u8 = 0x00;
+pub(crate) const UNSIGNED: u8 = 0x00;
 const BYTES: u8 = 0x40;
 const TEXT: u8 = 0x60;
-const LIST: u8 = 0x80;
+pub(crate) const LIST: u8 = 0x80;
 
 impl Writer {
     /// Creates an encoder that appends to these bytes.
@@ -105,16 +105,28 @@ impl Writer {
     /// Encodes text.
     #[inline]
     pub fn text(&mut self, text: &str) {
+        self.utf8(text.as_bytes());
+    }
+
+    /// Encodes text whose bytes are known to be UTF-8.
+    #[inline]
+    pub fn utf8(&mut self, text: &[u8]) {
         self.claim(text.len());
         self.head(TEXT, text.len() as u64);
-        self.cbor.writer_mut().0.extend_from_slice(text.as_bytes());
+        self.encoded(text);
+    }
+
+    /// Appends bytes that are already encoded.
+    #[inline]
+    pub fn encoded(&mut self, bytes: &[u8]) {
+        self.cbor.writer_mut().0.extend_from_slice(bytes);
     }
 
     /// Encodes bytes.
     #[inline]
     pub fn bytes(&mut self, bytes: &[u8]) {
         self.begin_bytes(bytes.len());
-        self.cbor.writer_mut().0.extend_from_slice(bytes);
+        self.encoded(bytes);
     }
 
     /// Begins this many bytes, which the caller adds to the result.

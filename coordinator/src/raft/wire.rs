@@ -28,8 +28,8 @@ protocol::stored! {
 }
 
 /// Bytes that Raft carries without reading them. Clones share the memory: an entry is in Raft's
-/// memory, in the store's, in a message to each peer and at the caller, without being copied. It is
-/// encoded like a `Vec<u8>`.
+/// memory, in the store's, in a message to each peer and at the caller, without being copied. So do the
+/// payloads of one message. It is encoded like a `Vec<u8>`.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Payload(Bytes);
 
@@ -64,7 +64,7 @@ impl Record for Payload {
         to.bytes(self);
     }
     fn read(from: &mut record::Reader<'_>) -> Result<Self, record::Fault> {
-        Ok(Self(Bytes::copy_from_slice(from.bytes()?)))
+        from.shared_bytes().map(Self)
     }
     fn describe(_: &mut record::Schema) -> String {
         "bytes".into()

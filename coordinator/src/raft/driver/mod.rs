@@ -229,7 +229,7 @@ impl Driver {
         if self.node.raft.lead_transferee.is_some() || (full && uncommitted > 0) {
             return Err(AppendError::Overloaded);
         }
-        self.proposals.push(self.reads.tag(id), payload);
+        self.proposals.push(self.reads.tag(id), &payload);
         Ok(())
     }
 

@@ -85,7 +85,7 @@ impl ReadRequests {
         let batch = self.waiting.take()?;
         self.batches += 1;
         self.sent.insert(self.batches, batch);
-        Some(self.tag(self.batches).to_bytes())
+        Some(self.tag(self.batches).to_words().concat())
     }
 
     /// Returns the reads that a response belongs to. Empty if the response belongs to an earlier

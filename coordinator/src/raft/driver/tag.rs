@@ -26,8 +26,9 @@ impl Tag {
         Self { number, ..self }
     }
 
-    pub(super) fn to_bytes(self) -> Vec<u8> {
-        [self.replica.0, self.start_number, self.number].into_iter().flat_map(u64::to_be_bytes).collect()
+    /// Encodes it as three words.
+    pub(super) fn to_words(self) -> [[u8; 8]; 3] {
+        [self.replica.0, self.start_number, self.number].map(u64::to_be_bytes)
     }
 
     /// Decodes a tag. `None` if the bytes are something else.

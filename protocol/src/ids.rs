@@ -2,6 +2,7 @@
 
 mod text;
 
+use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -268,12 +269,32 @@ impl<'de> Deserialize<'de> for Uid {
 pub struct Incarnation(pub u128);
 
 /// The namespace and name of a workload, which identify it in the API.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Record)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, Record)]
 pub struct WorkloadKey {
     /// Its namespace.
     pub namespace: Namespace,
     /// Its name there.
     pub name: WorkloadName,
+}
+
+impl Ord for WorkloadKey {
+    /// Orders by namespace, then by name. Most comparisons of a search are within one namespace, and a test for
+    /// equality is faster than one for order.
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        if self.namespace == other.namespace {
+            self.name.cmp(&other.name)
+        } else {
+            self.namespace.cmp(&other.namespace)
+        }
+    }
+}
+
+impl PartialOrd for WorkloadKey {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
 }
 
 impl fmt::Display for WorkloadKey {

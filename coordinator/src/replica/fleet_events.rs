@@ -122,7 +122,7 @@ impl StateBefore {
         };
         let live_in = |cluster: &ClusterName| state.live_in(cluster).map(AffectedAttempt::of).collect();
         let attempts = match command {
-            Command::Report { report, .. } => {
+            Command::Report { report, .. } if report.state == AttemptState::Running || report.state.is_final() => {
                 state.by_uid.get(&report.attempt.workload).and_then(live).into_iter().collect()
             }
             Command::Fence(fence) => live(&fence.key).into_iter().collect(),

@@ -1,6 +1,6 @@
 //! Commands on their way to the log, and the clients that wait for their results.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use engine::commands::{Command, Outcome, Refusal};
 use protocol::codec::{CodecError, Stored};
@@ -96,9 +96,9 @@ pub struct PendingProposals {
     boot: u64,
     next: u64,
     pub(super) waiters: BTreeMap<ProposalId, PendingProposal>,
-    /// Proposals that this leader's driver accepted and has not committed yet, by their number in
-    /// the driver.
-    accepted: BTreeMap<u64, ProposalOrigin>,
+    /// Proposals that this leader's driver accepted and has not committed yet, with their numbers in
+    /// the driver, in ascending order.
+    accepted: VecDeque<(u64, ProposalOrigin)>,
     /// The last of them whose commit followers must hear of at once.
     last_urgent: u64,
     /// The commands that other replicas have forwarded.
@@ -126,7 +126,7 @@ impl PendingProposals {
             boot,
             next: 0,
             waiters: BTreeMap::new(),
-            accepted: BTreeMap::new(),
+            accepted: VecDeque::new(),
             last_urgent: 0,
             forwarded: RecentForwards::default(),
         }
@@ -135,6 +135,15 @@ impl PendingProposals {
     fn id(&mut self) -> ProposalId {
         self.next += 1;
         ProposalId { replica: self.replica, boot: self.boot, number: self.next }
+    }
+
+    fn take_accepted(&mut self, number: u64) -> Option<ProposalOrigin> {
+        // Proposals are committed in order, so it is nearly always the first.
+        let index = match self.accepted.front() {
+            Some((first, _)) if *first == number => 0,
+            _ => self.accepted.binary_search_by_key(&number, |(other, _)| *other).ok()?,
+        };
+        self.accepted.remove(index).map(|(_, origin)| origin)
     }
 }
 
@@ -186,7 +195,7 @@ impl Replica {
         let (appended, command) = (self.append(now, &entry), entry.command);
         match appended {
             Ok(number) => {
-                self.proposals.accepted.insert(number, ProposalOrigin::Own(command));
+                self.proposals.accepted.push_back((number, ProposalOrigin::Own(command)));
                 true
             }
             Err(error @ ProposeError::TooLarge { .. }) => {
@@ -213,7 +222,7 @@ impl Replica {
     /// Appends a client's command to this leader's log. The client may be another replica's.
     pub(super) fn append_for(&mut self, now: Now, id: ProposalId, command: Command) -> Result<(), ProposeError> {
         let number = self.append(now, &LoggedCommand { id, at: now.unix, command })?;
-        self.proposals.accepted.insert(number, ProposalOrigin::Client(id));
+        self.proposals.accepted.push_back((number, ProposalOrigin::Client(id)));
         Ok(())
     }
 
@@ -238,8 +247,8 @@ impl Replica {
         if entry.id.replica != self.settings.id || !matches!(entry.command.action(), Command::Submit { .. }) {
             self.proposals.last_urgent = number;
         }
-        let oldest = self.proposals.accepted.keys().next().unwrap_or(&number);
-        self.driver.announce_commits(*oldest <= self.proposals.last_urgent);
+        let oldest = self.proposals.accepted.front().map_or(number, |(oldest, _)| *oldest);
+        self.driver.announce_commits(oldest <= self.proposals.last_urgent);
         self.warn_of_storage(now, &entry.command);
         Ok(number)
     }
@@ -259,12 +268,12 @@ impl Replica {
 
     /// Forgets a committed proposal: it can no longer be dropped.
     pub(super) fn proposal_committed(&mut self, number: u64) {
-        self.proposals.accepted.remove(&number);
+        self.proposals.take_accepted(number);
     }
 
     /// Handles a proposal that Raft accepted and then dropped. It certainly had no effect.
     pub(super) fn proposal_dropped(&mut self, number: u64) {
-        match self.proposals.accepted.remove(&number) {
+        match self.proposals.take_accepted(number) {
             Some(ProposalOrigin::Own(command)) => self.own_proposal_lost(&command),
             Some(ProposalOrigin::Client(id)) if id.replica == self.settings.id => {
                 self.answer(id, Err(ProposeError::Overloaded))

@@ -7,7 +7,7 @@ use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
 use protocol::control::{GroupPlacement, NodeShare};
-use protocol::ids::{ClusterName, UnixMs};
+use protocol::ids::{ClusterName, CommandNumber, UnixMs};
 use protocol::pool::PoolSpec;
 use protocol::workload::{GroupNeed, Preemptible, native_kind};
 
@@ -37,22 +37,18 @@ impl CommandContext<'_> {
         check_quota(self.state, workload, binding).map_err(stale)?;
 
         let attempt_id = workload.attempt_id(binding.attempt);
-        let incarnation = cluster.incarnation;
-        let max_grace_period = self.state.pools.max_grace_period(&workload.pool);
+        let (placement, decision) = (binding.placement.clone(), binding.decision.clone());
+        let held = (cluster.incarnation, CommandNumber::default());
+        let mut attempt = Attempt::begun(binding.attempt, binding.cluster.clone(), held, placement, decision, self.now);
+        attempt.max_grace_period = self.state.pools.max_grace_period(&workload.pool);
+        let order = launch_order(workload, &attempt, &self.state.contents);
         let launch = self.next_number(&binding.cluster).expect("the cluster was found above");
         self.change(&binding.key, |w, now| {
-            let (placement, decision) = (binding.placement.clone(), binding.decision.clone());
-            let held = (incarnation, launch);
-            let attempt = Attempt::begun(binding.attempt, binding.cluster.clone(), held, placement, decision, now);
-            w.begin(Attempt { max_grace_period, ..attempt });
+            w.begin(Attempt { launch, ..attempt });
             let what = TimelineEvent::Bound { attempt: binding.attempt, cluster: binding.cluster.clone() };
             w.enter(LifecycleEvent::Bind, what, now);
         });
-        let order = self
-            .state
-            .workload(&binding.key)
-            .and_then(|w| Some(launch_order(w, w.live_attempt()?, &self.state.contents)));
-        self.send(&binding.cluster, launch, order.expect("the attempt was made above"));
+        self.send(&binding.cluster, launch, order);
         Ok(Outcome::Bound { attempt: attempt_id, launch })
     }
 }
@@ -151,7 +147,9 @@ fn check_quota(state: &State, workload: &Workload, binding: &Binding) -> Result<
     let (pools, usage, pool) = (&state.pools, &state.indices.usage, &workload.pool);
     let more = LazyCell::new(|| holds(&binding.placement));
     // Summing up the tree takes a look at every pool.
-    let has_limit = |spec: &PoolSpec| more.iter().any(|(resource, _)| spec.quota(resource).limit.is_some());
+    let has_limit = |spec: &PoolSpec| {
+        spec.resources.0.iter().any(|(resource, quota)| quota.limit.is_some() && more.0.contains_key(resource))
+    };
     if pools.with_ancestors(pool).any(|above| pools.spec(above).is_some_and(has_limit))
         && let Some(short) = over_limit(pools, &held_in_tree(pools, usage), pool, &more)
     {

@@ -84,7 +84,8 @@ impl CommandContext<'_> {
     /// Applies a report on a live attempt, unless a newer one was applied before. Returns the later
     /// of their revisions.
     pub(super) fn apply_report(&mut self, key: &WorkloadKey, report: &AttemptReport) -> u64 {
-        let Some(attempt) = self.state.workload(key).and_then(|w| w.live_attempt()) else { return report.revision };
+        let Some(workload) = self.state.workload(key) else { return report.revision };
+        let Some(attempt) = workload.live_attempt() else { return report.revision };
         if report.revision <= attempt.revision {
             return attempt.revision;
         }
@@ -92,8 +93,10 @@ impl CommandContext<'_> {
         // The agent lost its records after it sent this report. So the report says nothing about
         // what the agent holds now, and can't end the phase `Unknown`.
         let other_incarnation = joined.is_some_and(|c| c.incarnation != attempt.incarnation);
-        if report.state == AttemptState::Succeeded {
-            self.learn_duration(key);
+        if report.state == AttemptState::Succeeded
+            && let Some((kind, ms)) = typical_run(workload, self.now)
+        {
+            Arc::make_mut(&mut self.state.durations).record(kind, ms);
         }
         let level = self.state.level;
         let lacked_object = level >= Level(3) && report.state.is_missing_object() && self.may_try_another_cluster(key);
@@ -155,18 +158,6 @@ impl CommandContext<'_> {
         tried + 1 < KEPT_ATTEMPTS && !lacked_it(&current.cluster) && self.state.clusters.iter().any(is_untried)
     }
 
-    /// Learns from a workload that succeeds how long others of its kind are likely to run.
-    /// Preempted workloads are ignored: they may have resumed from a checkpoint, so their last
-    /// attempt says little.
-    fn learn_duration(&mut self, key: &WorkloadKey) {
-        let Some(workload) = self.state.workload(key) else { return };
-        let running = workload.live_attempt().and_then(|attempt| attempt.running_at);
-        let (Some(since), Some(kind)) = (running, WorkloadKind::of(workload)) else { return };
-        if workload.attempts.iter().all(|a| !a.is_preempted()) {
-            Arc::make_mut(&mut self.state.durations).record(kind, self.now.0.saturating_sub(since.0));
-        }
-    }
-
     /// Tells an agent to end an attempt that belongs to no live workload. The state does not keep
     /// this command: the agent reports the attempt until it is gone, and gets a new stop command
     /// each time.
@@ -176,6 +167,14 @@ impl CommandContext<'_> {
             self.send(cluster, number, order);
         }
     }
+}
+
+/// Returns the kind of a workload that succeeds now, and how long it has run, in ms: others of its kind are likely
+/// to run as long. Preempted workloads are ignored: they may have resumed from a checkpoint, so their last attempt
+/// says little.
+fn typical_run(workload: &Workload, now: UnixMs) -> Option<(WorkloadKind, u64)> {
+    let since = workload.live_attempt()?.running_at.filter(|_| workload.attempts.iter().all(|a| !a.is_preempted()))?;
+    Some((WorkloadKind::of(workload)?, now.0.saturating_sub(since.0)))
 }
 
 /// Applies what an agent reports about a resize.

@@ -119,25 +119,24 @@ impl Archive {
         details
     }
 
-    fn add(&mut self, workload: &Workload, bytes: u64, level: Level) -> u64 {
+    /// Gives a workload its number, and returns the part of it that stays in memory.
+    fn summarise(&mut self, workload: &Workload, level: Level) -> Archived {
         let number = self.numbered;
         self.numbered += 1;
         let cluster = workload.attempts.last().map(|attempt| attempt.cluster.clone());
         let pool = (level >= Level(4)).then(|| workload.pool.clone());
         let shared =
             self.share(Arc::new(SharedDetails { cluster, pool, asks: GangRequest::of(&workload.spec.gang()) }));
-        let archived = Archived {
+        Archived {
             number,
             uid: workload.uid,
             phase: workload.phase,
             version: workload.version,
             expires_at: workload.expires_at(),
-            bytes: u32::try_from(bytes).unwrap_or(u32::MAX),
+            bytes: u32::try_from(workload.stored_bytes()).unwrap_or(u32::MAX),
             alike: shared,
             metadata: None,
-        };
-        self.by_key.insert(workload.key.clone(), archived);
-        number
+        }
     }
 
     fn remove(&mut self, key: &WorkloadKey) -> Option<Archived> {
@@ -182,10 +181,10 @@ impl State {
     pub(crate) fn archive(&mut self, key: &WorkloadKey) -> Option<ArchivedWorkload> {
         let workload = self.workloads.remove(key)?;
         self.indices.remove(&workload);
-        let number = self.archive.add(&workload, workload.stored_bytes(), self.level);
-        if let Some(archived) = self.archive.get(key) {
-            self.indices.insert_archived(key, archived);
-        }
+        let archived = self.archive.summarise(&workload, self.level);
+        let number = archived.number;
+        self.indices.insert_archived(key, &archived);
+        self.archive.by_key.insert(key.clone(), archived);
         Some(ArchivedWorkload { number, workload })
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use protocol::data::DataKey;
 use protocol::ids::{ClusterName, Namespace, PoolName, Region, Uid, UnixMs, WorkloadKey, WorkloadName};
-use protocol::resources::Money;
+use protocol::resources::{Money, Resources};
 use protocol::workload::{Framework, GroupNeed, Preemptible};
 
 use super::{QueueKey, Workload};
@@ -31,6 +31,8 @@ pub(crate) struct QueueEntry {
 /// it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct EquivalenceClass {
+    /// The request of the gang's last member. It comes first, because it tells most classes apart at once.
+    request: Option<Resources>,
     pub(crate) pool: PoolName,
     pub(crate) preemptible: Preemptible,
     /// `None` if the specification names none or several: it can run nowhere.
@@ -62,7 +64,9 @@ impl EquivalenceClass {
         let required = spec.data.iter().filter(|need| need.require);
         let mut data: Vec<DataKey> = required.map(|need| need.data.clone()).collect();
         data.sort();
+        let gang = spec.gang();
         Self {
+            request: gang.last().map(|group| group.each),
             pool: workload.pool.clone(),
             preemptible: spec.preemptible,
             framework: spec.framework().ok(),
@@ -73,7 +77,7 @@ impl EquivalenceClass {
             },
             regions: spec.placement.regions.require.clone(),
             clusters: [spec.placement.clusters.require.clone(), spec.placement.clusters.avoid.clone()],
-            gang: spec.gang(),
+            gang,
             max_cost: spec.placement.max_cost_per_hour,
             companion: spec.placement.same_cluster_as.clone().map(|name| (namespace.clone(), name)),
             data,

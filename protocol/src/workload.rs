@@ -74,10 +74,10 @@ pub struct WorkloadSpec {
     pub preemptible: Preemptible,
     /// A Ray cluster, and the job that runs on it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ray: Option<RaySpec>,
+    pub ray: Option<Box<RaySpec>>,
     /// A Spark application.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub spark: Option<SparkSpec>,
+    pub spark: Option<Box<SparkSpec>>,
     /// Plain processes, each with a rank.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub batch: Option<BatchSpec>,

@@ -264,12 +264,12 @@ impl Inline {
             }
             FrameworkArg::Ray => {
                 let (entrypoint, workers) = (shell(&self.command), vec![members("workers")]);
-                spec.ray = Some(RaySpec { entrypoint, image: self.image, head, workers });
+                spec.ray = Some(Box::new(RaySpec { entrypoint, image: self.image, head, workers }));
             }
             FrameworkArg::Spark => {
                 let executors = members("executors");
                 let mut command = self.command.into_iter();
-                spec.spark = Some(SparkSpec {
+                spec.spark = Some(Box::new(SparkSpec {
                     main: command.next().unwrap_or_default(),
                     class: None,
                     arguments: command.collect(),
@@ -277,7 +277,7 @@ impl Inline {
                     conf: BTreeMap::new(),
                     driver: head,
                     executors,
-                });
+                }));
             }
         }
     }

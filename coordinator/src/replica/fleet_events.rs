@@ -212,7 +212,7 @@ fn preempted(preemption: &Preemption, state: &State) -> Vec<FleetEvent> {
             attempt: AttemptId { workload: uid, number },
             members,
             by: preemption.by.clone(),
-            reason: reason.clone(),
+            reason: PreemptionReason::clone(reason),
         })
     };
     victims.chain(shrinks).filter_map(event).collect()

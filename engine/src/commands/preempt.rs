@@ -32,18 +32,18 @@ impl CommandContext<'_> {
         let pool = self.state.workload(&preemption.by).map(|w| w.pool.clone()).expect("it was checked above");
         for (shrink, reason) in preemption.shrinks.iter().zip(shrink_reasons) {
             let Some(number) = self.stop_number(&shrink.key) else { continue };
-            let (attempt, by, pool) = (shrink.attempt, preemption.by.clone(), pool.clone());
+            let (attempt, by, pool) = (shrink.attempt, Box::new(preemption.by.clone()), pool.clone());
             self.resize(&shrink.key, number, (&[], &shrink.members), |w| TimelineEvent::Shrunk {
                 attempt,
                 members: all_members(&shrink.members),
                 size: w.elastic_size().map_or(0, |size| size.members),
                 by,
                 pool,
-                reason,
+                reason: Box::new(reason),
             });
         }
         for (victim, reason) in preemption.victims.iter().zip(victim_reasons) {
-            let (by, pool) = (preemption.by.clone(), pool.clone());
+            let (by, pool, reason) = (Box::new(preemption.by.clone()), pool.clone(), Box::new(reason));
             let preempted = TimelineEvent::Preempted { attempt: victim.attempt, by, pool, reason };
             self.request_end(&victim.key, StopCause::Preempted, LifecycleEvent::Preempt, preempted);
         }

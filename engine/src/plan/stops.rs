@@ -37,7 +37,7 @@ pub(super) fn time_left(workload: &Workload, now: UnixMs) -> Option<String> {
 fn gives_way_to((victim, attempt): (&Workload, &Attempt), gang: &Workload) -> bool {
     let preemptor = victim.timeline.iter().rev().find_map(|entry| match &entry.what {
         TimelineEvent::Preempted { attempt: number, by, .. } | TimelineEvent::Shrunk { attempt: number, by, .. } => {
-            Some((*number, by))
+            Some((*number, &**by))
         }
         _ => None,
     });

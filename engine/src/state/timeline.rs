@@ -22,7 +22,8 @@ pub struct TimelineEntry {
     pub what: TimelineEvent,
 }
 
-/// Something that happened to a workload.
+/// Something that happened to a workload. The large parts of rare events are boxed, because every workload has several
+/// events.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase", tag = "kind")]
 pub enum TimelineEvent {
@@ -68,12 +69,12 @@ pub enum TimelineEvent {
         /// The attempt.
         attempt: AttemptNumber,
         /// The other workload.
-        by: WorkloadKey,
+        by: Box<WorkloadKey>,
         /// The other workload's pool.
         pool: PoolName,
         /// Why it may be preempted.
         #[serde(rename = "ground")]
-        reason: PreemptionReason,
+        reason: Box<PreemptionReason>,
     },
     /// Its cluster is back with an agent that lost its records. Whether the attempt still runs
     /// there is unknown.
@@ -115,12 +116,12 @@ pub enum TimelineEvent {
         /// How many members its elastic groups keep.
         size: u32,
         /// The other workload.
-        by: WorkloadKey,
+        by: Box<WorkloadKey>,
         /// The other workload's pool.
         pool: PoolName,
         /// Why the members may be preempted.
         #[serde(rename = "ground")]
-        reason: PreemptionReason,
+        reason: Box<PreemptionReason>,
     },
     /// Members beyond its minimum did not start, or ended by themselves.
     Missing {

@@ -17,6 +17,8 @@ use crate::lifecycle::{LifecycleEvent, Phase};
 pub const KEPT_ATTEMPTS: usize = 16;
 /// How many entries of a workload's timeline are kept.
 pub const KEPT_TIMELINE_ENTRIES: usize = 64;
+/// How many entries an attempt adds to the timeline if all goes well: bound, accepted, running and ended.
+const ENTRIES_PER_ATTEMPT: usize = 4;
 
 /// A workload and its attempts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Record)]
@@ -136,6 +138,7 @@ impl Workload {
         // Most workloads have one attempt, and a vector would make room for four.
         self.attempts.reserve_exact(1);
         self.attempts.push(attempt);
+        self.timeline.reserve_exact(ENTRIES_PER_ATTEMPT);
         let extra = self.attempts.len().saturating_sub(KEPT_ATTEMPTS);
         self.attempts.drain(..extra);
     }

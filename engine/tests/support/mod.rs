@@ -90,7 +90,7 @@ pub fn batch(groups: Vec<GroupSpec>) -> WorkloadSpec {
 pub fn ray(head_milli: u64, workers: Vec<GroupSpec>) -> WorkloadSpec {
     let head = HeadSpec { cpu: Cpu(head_milli), memory: Memory(1) };
     let ray = RaySpec { entrypoint: "true".into(), image: None, head, workers };
-    WorkloadSpec { ray: Some(ray), ..WorkloadSpec::default() }
+    WorkloadSpec { ray: Some(Box::new(ray)), ..WorkloadSpec::default() }
 }
 
 /// Makes a group elastic, with this many members beyond its minimum.

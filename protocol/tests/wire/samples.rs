@@ -54,12 +54,12 @@ fn head() -> HeadSpec {
 pub fn specs() -> Vec<(&'static str, WorkloadSpec)> {
     let ray = WorkloadSpec {
         priority: -5,
-        ray: Some(RaySpec {
+        ray: Some(Box::new(RaySpec {
             entrypoint: "python train.py".into(),
             image: Some("train:1".into()),
             head: head(),
             workers: vec![group()],
-        }),
+        })),
         placement: PlacementSpec {
             clusters: Default::default(),
             regions: RegionSpec { prefer: vec![Region::new("eu-west").unwrap()], require: vec![] },
@@ -92,7 +92,7 @@ pub fn specs() -> Vec<(&'static str, WorkloadSpec)> {
         ..WorkloadSpec::default()
     };
     let spark = WorkloadSpec {
-        spark: Some(SparkSpec {
+        spark: Some(Box::new(SparkSpec {
             main: "sum.py".into(),
             class: None,
             arguments: vec!["10".into()],
@@ -100,7 +100,7 @@ pub fn specs() -> Vec<(&'static str, WorkloadSpec)> {
             conf: [("spark.sql.shuffle.partitions".to_owned(), "8".to_owned())].into(),
             driver: head(),
             executors: GroupSpec { gpus: Gpus(0), gpu: vec![], ..group() },
-        }),
+        })),
         ..WorkloadSpec::default()
     };
     let batch = WorkloadSpec {
@@ -108,12 +108,12 @@ pub fn specs() -> Vec<(&'static str, WorkloadSpec)> {
         ..WorkloadSpec::default()
     };
     let elastic = WorkloadSpec {
-        ray: Some(RaySpec {
+        ray: Some(Box::new(RaySpec {
             entrypoint: "python train.py".into(),
             image: None,
             head: head(),
             workers: vec![GroupSpec { count: None, min: Some(2), max: Some(8), ..group() }],
-        }),
+        })),
         ..WorkloadSpec::default()
     };
     vec![("ray", ray), ("spark", spark), ("batch", batch), ("elastic", elastic)]

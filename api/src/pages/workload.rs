@@ -70,7 +70,7 @@ fn why(explanation: &Explanation) -> Markup {
             @if let Some(omitted) = decision.omitted { p { (omitted) } }
             p.note {
                 "Decision based on capacity frame " (decision.sequence) ", " (span(decision.age_ms)) " old at that time, by engine "
-                (decision.engine) ". In a score, lower is better, and the first difference decides."
+                (decision.engine.as_str()) ". In a score, lower is better, and the first difference decides."
             }
         }
         @if !explanation.cures.is_empty() {

@@ -191,7 +191,8 @@ fn binding_reason(decision: &Decision) -> String {
         return "the only feasible cluster".into();
     };
     let count = 2 + feasible.count() + decision.omitted.map_or(0, |omitted| omitted.feasible as usize);
-    let own = |name: &str| chosen.score().find(|term| term.name == name).map_or(0, |term| term.value);
+    let terms: Vec<_> = chosen.score().collect();
+    let own = |name: &str| terms.iter().find(|term| term.name == name).map_or(0, |term| term.value);
     match second.score().find(|term| own(&term.name) < term.value) {
         Some(term) => format!("lowest {} of {count} feasible clusters", term.name),
         None => format!("first of {count} equally good clusters"),

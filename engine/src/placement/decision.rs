@@ -51,7 +51,7 @@ impl NamedClusters {
             candidates,
             sequence: chosen.frame.map_or(0, |frame| frame.sequence),
             age_ms: chosen.frame.map_or(0, |frame| frame.age_ms),
-            engine: env!("CARGO_PKG_VERSION").into(),
+            engine: smol_str::SmolStr::new_static(env!("CARGO_PKG_VERSION")),
             bypassed: vec![],
             despite: None,
             omitted: self.omitted,

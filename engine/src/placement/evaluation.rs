@@ -29,7 +29,7 @@ pub(crate) struct FeasibleCluster {
 impl FeasibleCluster {
     /// Returns it as a reason of a decision.
     pub(crate) fn candidate(&self) -> Candidate {
-        Candidate::feasible(self.cluster.clone(), self.score.terms())
+        Candidate::feasible(self.cluster.clone(), &self.score.terms())
     }
 }
 

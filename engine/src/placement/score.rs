@@ -3,6 +3,7 @@
 use protocol::ids::ClusterName;
 use protocol::resources::DataSize;
 use protocol::workload::GroupNeed;
+use smallvec::SmallVec;
 
 use super::clusters::{ModelOrder, TargetCluster, activity};
 use super::fit::GroupAssignment;
@@ -90,7 +91,7 @@ impl Score {
     }
 
     /// Returns the score as reasons, the most important first.
-    pub(crate) fn terms(&self) -> Vec<(Criterion, i64)> {
+    pub(crate) fn terms(&self) -> SmallVec<[(Criterion, i64); 16]> {
         let count = |criterion, value: u64| Some((criterion, i64::try_from(value).unwrap_or(i64::MAX)));
         let if_any = |criterion, value: u64| count(criterion, value).filter(|_| value > 0);
         let waste = |criterion, micro: i64| Some((criterion, micro.div_euclid(1000)));
@@ -112,9 +113,7 @@ impl Score {
             part(Criterion::WastedClaimed, claimed),
             if_any(Criterion::Contention, 25 * u64::from(self.contention)),
         ];
-        let mut present = Vec::with_capacity(terms.iter().flatten().count());
-        present.extend(terms.into_iter().flatten());
-        present
+        terms.into_iter().flatten().collect()
     }
 }
 

@@ -2,6 +2,7 @@
 //! person reads them.
 
 mod candidate;
+mod compact_score;
 mod grouped;
 mod text;
 
@@ -20,8 +21,8 @@ use serde::{Deserialize, Serialize};
 use crate::lifecycle::Phase;
 use crate::state::{Avoided, UnmetDependency, Workload};
 
-pub(crate) use candidate::Criterion;
 pub use candidate::{Candidate, ScoreTerm};
+pub(crate) use compact_score::Criterion;
 pub use grouped::Grouped;
 pub use text::state_text;
 
@@ -37,7 +38,7 @@ pub struct Decision {
     /// The age of that frame at the time of the decision, in ms.
     pub age_ms: u64,
     /// The engine's version.
-    pub engine: String,
+    pub engine: smol_str::SmolStr,
     /// Workloads ahead in the queue on whose reserved capacity it was backfilled. It is preempted
     /// once one of them can start in its place.
     #[serde(rename = "passed")]

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use smol_str::SmolStr;
 
 use super::Obstacle;
+use super::compact_score::{CompactScore, Criterion};
 
 /// The evaluation of one cluster for one workload.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Record)]
@@ -21,32 +22,32 @@ pub struct Candidate {
     /// The score in all other cases.
     #[serde(skip)]
     #[n(3, default, level = 5)]
-    compact_score: Vec<(Criterion, i64)>,
+    compact_score: CompactScore,
 }
 
 impl Candidate {
     /// Creates a candidate without a score.
     pub fn new(cluster: ClusterName, obstacle: Option<Obstacle>) -> Self {
-        Self { cluster, obstacle: obstacle.map(Box::new), score: vec![], compact_score: vec![] }
+        Self { cluster, obstacle: obstacle.map(Box::new), score: vec![], compact_score: CompactScore::default() }
     }
 
-    pub(crate) fn feasible(cluster: ClusterName, compact_score: Vec<(Criterion, i64)>) -> Self {
-        Self { compact_score, ..Self::new(cluster, None) }
+    pub(crate) fn feasible(cluster: ClusterName, terms: &[(Criterion, i64)]) -> Self {
+        Self { compact_score: CompactScore::of(terms), ..Self::new(cluster, None) }
     }
 
     /// Gives it a score with names.
     pub fn with_score(self, score: Vec<ScoreTerm>) -> Self {
-        Self { score, compact_score: vec![], ..self }
+        Self { score, compact_score: CompactScore::default(), ..self }
     }
 
     /// Returns its score, the most important term first; empty if it is infeasible.
     pub fn score(&self) -> impl Iterator<Item = ScoreTerm> + '_ {
-        self.score.iter().cloned().chain(self.compact_score.iter().map(|(criterion, value)| criterion.term(*value)))
+        self.score.iter().cloned().chain(self.compact_score.terms())
     }
 
     /// Stores its score with names, which replicas below feature level 5 require.
     pub(crate) fn spell_out(&mut self) {
-        (self.score, self.compact_score) = (self.score().collect(), vec![]);
+        (self.score, self.compact_score) = (self.score().collect(), CompactScore::default());
     }
 }
 
@@ -71,47 +72,6 @@ pub struct ScoreTerm {
     pub unit: SmolStr,
 }
 
-/// What a term of a score measures. `placement::score` describes each.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Record)]
-pub(crate) enum Criterion {
-    Cluster,
-    DataElsewhere,
-    Region,
-    Zone,
-    Model,
-    CpuOnGpuNodes,
-    BesideFaults,
-    Wasted,
-    Cost,
-    WastedPieces,
-    WastedStarvedOfCpu,
-    WastedFragments,
-    WastedClaimed,
-    Contention,
-}
-
-impl Criterion {
-    fn term(self, value: i64) -> ScoreTerm {
-        let (name, unit) = match self {
-            Self::Cluster => ("cluster", ""),
-            Self::DataElsewhere => ("data-elsewhere", "Gi"),
-            Self::Region => ("region", ""),
-            Self::Zone => ("zone", ""),
-            Self::Model => ("model", ""),
-            Self::CpuOnGpuNodes => ("cpu-on-gpu-nodes", "members"),
-            Self::BesideFaults => ("beside-faults", "members"),
-            Self::Wasted => ("wasted", "gpu-milli"),
-            Self::Cost => ("cost", "milli/h"),
-            Self::WastedPieces => ("wasted-pieces", "gpu-milli"),
-            Self::WastedStarvedOfCpu => ("wasted-starved-of-cpu", "gpu-milli"),
-            Self::WastedFragments => ("wasted-fragments", "gpu-milli"),
-            Self::WastedClaimed => ("wasted-claimed", "gpu-milli"),
-            Self::Contention => ("contention", "%"),
-        };
-        ScoreTerm { name: SmolStr::new_static(name), value, unit: SmolStr::new_static(unit) }
-    }
-}
-
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
@@ -119,7 +79,7 @@ mod tests {
 
     #[test]
     fn both_forms_of_a_score_look_the_same_and_only_the_compact_one_needs_level_5() {
-        let compact = Candidate::feasible("eu".parse().unwrap(), vec![(Criterion::Region, 0), (Criterion::Cost, 25)]);
+        let compact = Candidate::feasible("eu".parse().unwrap(), &[(Criterion::Region, 0), (Criterion::Cost, 25)]);
         let mut named = compact.clone();
         named.spell_out();
         assert_eq!([record::level::of(&compact), record::level::of(&named)], [5, 0]);

@@ -82,6 +82,7 @@ impl Replica {
         workloads.extend(newly.map(|(key, _)| key.clone()));
         let mut clusters: BTreeSet<_> = before.clusters.into_keys().collect();
         clusters.extend(self.state.clusters.keys().cloned());
+        let workloads = workloads.into_iter().collect();
         let changed = ChangedKeys { workloads, clusters, pools, owners, data, bindings: true };
         self.changes.push(Change { index: self.state.applied, changed, gone });
     }

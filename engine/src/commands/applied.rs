@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use protocol::ids::{ClusterName, DataName, Namespace, PoolName, Uid, WorkloadKey};
+use smallvec::SmallVec;
 
 use super::{Outcome, Refusal};
 use crate::effects::Effect;
@@ -27,8 +28,8 @@ pub struct Applied {
 /// The names of objects that were created, changed or deleted, for watchers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ChangedKeys {
-    /// Workloads.
-    pub workloads: BTreeSet<WorkloadKey>,
+    /// Workloads, sorted and distinct. Most entries of the log change one.
+    pub workloads: SmallVec<[WorkloadKey; 1]>,
     /// Clusters.
     pub clusters: BTreeSet<ClusterName>,
     /// Pools.

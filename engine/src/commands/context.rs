@@ -51,7 +51,9 @@ impl<'a> CommandContext<'a> {
     }
 
     pub(super) fn finish(self, outcome: Result<Outcome, Refusal>) -> Applied {
-        let Self { effects, changed, gone, archived, .. } = self;
+        let Self { effects, mut changed, gone, archived, .. } = self;
+        changed.workloads.sort();
+        changed.workloads.dedup();
         Applied { outcome, effects, changed, gone, archived }
     }
 
@@ -65,7 +67,7 @@ impl<'a> CommandContext<'a> {
             workload.version = index;
             ended = Some(workload.phase).filter(|phase| phase.is_terminal() && !before.is_terminal());
         });
-        self.changed.workloads.insert(key.clone());
+        self.changed.workloads.push(key.clone());
         if let Some(workload) = gone {
             self.gone(Gone { key: key.clone(), uid: workload.uid, remains: Remains::Workload(workload) });
         }
@@ -75,7 +77,7 @@ impl<'a> CommandContext<'a> {
                 workload.dependency_ended(&key.name, phase);
                 workload.version = index;
             });
-            self.changed.workloads.insert(dependent);
+            self.changed.workloads.push(dependent);
         }
     }
 
@@ -85,24 +87,24 @@ impl<'a> CommandContext<'a> {
             change(workload, self.now);
             workload.version = self.index;
         });
-        self.changed.workloads.insert(key.clone());
+        self.changed.workloads.push(key.clone());
     }
 
     /// Adds a workload that was deleted to the results.
     pub(super) fn gone(&mut self, gone: Gone) {
-        self.changed.workloads.insert(gone.key.clone());
+        self.changed.workloads.push(gone.key.clone());
         self.gone.push(gone);
     }
 
     /// Adds a new workload.
     pub(super) fn add(&mut self, workload: Workload) {
-        self.changed.workloads.insert(workload.key.clone());
+        self.changed.workloads.push(workload.key.clone());
         self.state.add(workload);
     }
 
     /// Marks an archived workload as changed.
     pub(super) fn workload_changed(&mut self, key: &WorkloadKey) {
-        self.changed.workloads.insert(key.clone());
+        self.changed.workloads.push(key.clone());
     }
 
     /// Marks a cluster as changed.

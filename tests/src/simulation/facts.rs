@@ -1,7 +1,6 @@
 //! Facts about a simulation, the only input of invariants. Most of them cross a boundary: messages,
 //! orders to runtimes, and responses to clients. The others are data from disks and states.
 
-use std::collections::BTreeSet;
 use std::fmt;
 
 use agent::cluster::{Assignment, MemberAssignment};
@@ -42,7 +41,7 @@ pub(crate) enum Fact<'a> {
     /// The result of a client's linearizable read, which started at `since_us`.
     Read { since_us: u64, state: &'a State },
     /// The state of a replica after it applied entries.
-    Applied { state: &'a State, changed: &'a BTreeSet<WorkloadKey> },
+    Applied { state: &'a State, changed: &'a [WorkloadKey] },
     /// The hash of a replica's state at an index.
     Hash { replica: usize, index: u64, hash: u32 },
     /// An entry that is committed according to a replica.

@@ -20,9 +20,9 @@ use crate::state::demand_mix::GangRequest;
 
 /// The number of ended workloads that stay in memory, the most recent ones: pages show them first.
 pub const KEPT_ENDED: usize = 1_000;
-/// How long a workload stays in memory after its end, in ms. Until then agents still report on it,
-/// and capacity frames may not show its resources as free yet.
-const SETTLED_MS: u64 = 10_000;
+/// How long a workload stays in memory after its end, in ms. Plans need it until capacity frames show its resources
+/// as free. Any longer, and ended workloads would be most of a busy fleet's snapshots.
+const SETTLED_MS: u64 = super::recently_ended::SETTLING_MS + 1_000;
 /// The most workloads that one plan archives.
 const MAX_PER_PLAN: usize = 2_000;
 

@@ -4,8 +4,10 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
+use super::accepted_models::AcceptedModels;
 use super::fit::{GroupAssignment, GroupShape, NodeFilter, Scorer, usable_classes};
 use super::free_capacity::{FreeCapacity, NodeClass};
+use super::node_classes::ClassHandle;
 use super::ranking::Preference;
 use super::waste::Waste;
 
@@ -18,7 +20,7 @@ pub(super) fn assign(
     scorer: &dyn Scorer,
 ) -> (u64, Waste) {
     if scorer.is_ranked() {
-        let skus = assignment.sku.map(|sku| vec![sku]).into_iter().collect();
+        let skus = AcceptedModels::by_rank(assignment.sku.map(|sku| (sku, 0)));
         let on_model = GroupShape { skus, profiles: group.profiles.clone(), ..*group };
         return assign_ranked(capacity, allowed, &on_model, assignment, scorer);
     }
@@ -47,6 +49,25 @@ pub(super) fn assign_ranked(
     let best = rankings.best(classes, group, allowed, scorer);
     let best = best.iter().filter_map(|handle| Some((classes.get(*handle)?, classes.nodes_in(handle.slot))));
     fill(best, group, assignment, scorer)
+}
+
+/// A node in one state: it differs from another if anything that decides a score does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct NodeVersion {
+    class: ClassHandle,
+    row: u32,
+}
+
+/// Returns the node that [`assign_ranked`] would give to a single member.
+pub(super) fn best_node(
+    capacity: &mut FreeCapacity,
+    allowed: &dyn NodeFilter,
+    member: &GroupShape,
+    scorer: &dyn Scorer,
+) -> Option<NodeVersion> {
+    let (rankings, classes) = capacity.rankings();
+    let class = *rankings.best(classes, member, allowed, scorer).first()?;
+    Some(NodeVersion { class, row: classes.nodes_in(class.slot).next()? })
 }
 
 /// Fills the nodes of these classes, in this order.

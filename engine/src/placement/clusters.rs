@@ -1,7 +1,7 @@
 //! The clusters as targets of a plan, with their free capacity: what their frames say, less what
 //! bindings take that the frames do not include yet.
 
-use std::collections::BTreeMap;
+use std::cell::OnceCell;
 use std::sync::Arc;
 
 use protocol::control::GroupPlacement;
@@ -12,8 +12,9 @@ use protocol::sku::Sku;
 use protocol::workload::GroupNeed;
 use smallvec::SmallVec;
 
+use super::accepted_models::AcceptedModels;
 use super::avoidance::AvoidanceMarks;
-use super::fit::{GroupShape, Scorer, packing_order};
+use super::fit::{GangShape, GroupShape, Scorer, packing_order};
 use super::free_capacity::{FreeCapacity, SkuId};
 use super::free_resources::FreeResources;
 use super::model_demand::ModelDemand;
@@ -38,6 +39,8 @@ pub(crate) struct TargetCluster<'a> {
     state: &'a State,
     /// The index of each of its models in the waste model.
     fleet_models: SmallVec<[usize; 4]>,
+    /// The models for groups that name none; computed on first use.
+    whole_gpus: OnceCell<AcceptedModels>,
 }
 
 /// How a workload prefers the GPU models that it names.
@@ -117,6 +120,7 @@ impl<'a> TargetCluster<'a> {
             marks: AvoidanceMarks::default(),
             state,
             fleet_models: SmallVec::new(),
+            whole_gpus: OnceCell::new(),
         }
     }
 
@@ -166,7 +170,7 @@ impl<'a> TargetCluster<'a> {
     }
 
     /// Returns a gang with the models and node profiles of this cluster.
-    pub(crate) fn shapes(&self, gang: &[GroupNeed], order: ModelOrder) -> Vec<GroupShape> {
+    pub(crate) fn shapes(&self, gang: &[GroupNeed], order: ModelOrder) -> GangShape {
         let shape = |need: &GroupNeed| GroupShape {
             count: u64::from(need.count),
             each: need.each,
@@ -186,31 +190,31 @@ impl<'a> TargetCluster<'a> {
         LeastWaste::new(waste, self.fleet_models.iter().map(|model| waste.demand_at(*model)))
     }
 
-    /// Returns the models of this cluster that a group accepts, the best first; equally good ones
-    /// are together. A group that prefers no model gets the cheapest first, and has no preference
-    /// between models of one price.
-    pub(crate) fn accepted_models(&self, need: &GroupNeed, order: ModelOrder) -> Vec<Vec<u16>> {
+    /// Returns the models of this cluster that a group accepts. A group that prefers no model gets the cheapest
+    /// first, and has no preference between models of one price.
+    pub(crate) fn accepted_models(&self, need: &GroupNeed, order: ModelOrder) -> AcceptedModels {
+        let by_price = || {
+            let accepted = (0..).zip(self.models().skus()).filter(|(_, sku)| need.accepts(sku));
+            AcceptedModels::by_rank(accepted.map(|(model, _)| (model, self.price(Some(model)).unwrap_or(u64::MAX))))
+        };
         if need.each.gpu_milli == 0 {
-            return vec![];
+            return AcceptedModels::default();
+        }
+        if need.skus.is_empty() {
+            return self.whole_gpus.get_or_init(by_price).clone();
         }
         if !need.prefers_models() {
-            let mut by_price: BTreeMap<u64, Vec<u16>> = BTreeMap::new();
-            for sku in (0..).zip(self.models().skus()).filter(|(_, sku)| need.accepts(sku)).map(|(at, _)| at) {
-                by_price.entry(self.price(Some(sku)).unwrap_or(u64::MAX)).or_default().push(sku);
-            }
-            return by_price.into_values().collect();
+            return by_price();
         }
-        let mut known: Vec<u16> = vec![];
+        let mut known: SmallVec<[u16; 8]> = SmallVec::new();
         for sku in need.skus.iter().filter_map(|sku| self.models().index_of(Some(sku))) {
             if !known.contains(&sku) {
                 known.push(sku);
             }
         }
-        match order {
-            ModelOrder::InOrder => known.into_iter().map(|sku| vec![sku]).collect(),
-            ModelOrder::Equal if known.is_empty() => vec![],
-            ModelOrder::Equal => vec![known],
-        }
+        AcceptedModels::by_rank(
+            known.into_iter().zip((0..).map(|rank| if order == ModelOrder::InOrder { rank } else { 0 })),
+        )
     }
 
     /// Returns the price of a GPU-hour of a model in thousandths of the fleet's currency, if it is

@@ -7,9 +7,11 @@ use protocol::control::{GroupPlacement, NodeShare};
 use protocol::ids::ClusterName;
 use protocol::workload::{Framework, GroupNeed};
 
+pub(crate) use super::assignment::NodeVersion;
+use super::assignment::best_node;
 use super::avoidance::NotAvoided;
 use super::clusters::{LeastWaste, ModelOrder, TargetCluster};
-use super::fit::{BestFit, Fit, GroupAssignment, GroupShape, NodeFilter, fit, packing_order};
+use super::fit::{BestFit, Fit, GangShape, GroupAssignment, GroupShape, NodeFilter, fit, packing_order};
 use super::obstacles::{obstacle_to_cluster, stale_capacity, too_little_free, too_small};
 use super::price::affordable_gangs;
 use super::requirements::Requirements;
@@ -87,7 +89,7 @@ pub(crate) fn evaluate(
 pub(crate) struct ClusterSearch {
     /// The forms of the gang that it can pay for, the best first, each with its shapes. `None` stands for
     /// the gang itself. There are no forms if the cluster may not run it.
-    forms: Vec<(Option<Vec<GroupNeed>>, Vec<GroupShape>)>,
+    forms: Vec<(Option<Vec<GroupNeed>>, GangShape)>,
 }
 
 impl ClusterSearch {
@@ -105,6 +107,20 @@ impl ClusterSearch {
             (matches!(form, Cow::Owned(_)).then(|| form.into_owned()), shapes)
         });
         Self { forms: forms.collect() }
+    }
+
+    /// Returns the node that [`Self::run`] would choose, if the gang is a single member that fits. While that stays
+    /// the same, so does the result, and this costs a fraction of it.
+    pub(crate) fn best_node(
+        &self,
+        target: &mut TargetCluster<'_>,
+        waste: &WasteModel,
+        allowed: &dyn NodeFilter,
+    ) -> Option<NodeVersion> {
+        let [(_, shapes)] = &self.forms[..] else { return None };
+        let [member @ GroupShape { count: 1, .. }] = &shapes[..] else { return None };
+        let scorer = target.scorer(waste);
+        best_node(&mut target.free_capacity, allowed, member, &scorer)
     }
 
     /// Returns the best placement now, if the gang fits.

@@ -18,7 +18,9 @@ use std::collections::BTreeMap;
 use protocol::resources::Resources;
 pub(crate) use protocol::resources::packing_order;
 use protocol::workload::Spread;
+use smallvec::SmallVec;
 
+use super::accepted_models::AcceptedModels;
 use super::assignment::{assign, assign_ranked};
 use super::exact_search::{ExactSearch, MAX_SEARCHED, SEARCH_BUDGET};
 use super::free_capacity::{FreeCapacity, NodeClass, SkuId};
@@ -34,18 +36,19 @@ const MAX_COMBINATIONS: usize = 64;
 pub(crate) struct GroupShape {
     pub(crate) count: u64,
     pub(crate) each: Resources,
-    /// The models that it accepts, the best first; equally good ones are together. Empty for a
-    /// group without GPUs.
-    pub(crate) skus: Vec<Vec<u16>>,
+    pub(crate) skus: AcceptedModels,
     /// Whether its members are kept apart.
     pub(crate) spread: Spread,
     pub(crate) profiles: ProfileRanks,
 }
 
+/// The groups of a gang. Most have one.
+pub(crate) type GangShape = SmallVec<[GroupShape; 1]>;
+
 impl GroupShape {
     /// Returns the accepted models, the best first.
     pub(crate) fn models(&self) -> impl Iterator<Item = u16> + '_ {
-        self.skus.iter().flatten().copied()
+        self.skus.iter()
     }
 
     /// Returns how many of its members fit on a node of this class.
@@ -215,7 +218,7 @@ pub(crate) fn fit(
     {
         return fit_on_models(capacity, allowed, gang, &[group.models().next()], &mut 0, scorer);
     }
-    let has_equal_models = gang.iter().any(|group| group.skus.iter().any(|tier| tier.len() > 1));
+    let has_equal_models = gang.iter().any(|group| group.skus.has_equals());
     let mut best: Option<(ModelRank, Vec<GroupAssignment>, Waste)> = None;
     let mut answer = Fit::No;
     let mut budget = SEARCH_BUDGET;
@@ -386,10 +389,7 @@ impl Iterator for ModelCombinations<'_> {
         let current = self.next.take()?;
         let models: Vec<SkuId> =
             self.gang.iter().zip(&current).map(|(group, &index)| group.models().nth(index)).collect();
-        let tier = |(group, sku): (&GroupShape, &SkuId)| {
-            let has_model = |tier: &Vec<u16>| sku.is_some_and(|sku| tier.contains(&sku));
-            group.skus.iter().position(has_model).unwrap_or(0)
-        };
+        let tier = |(group, sku): (&GroupShape, &SkuId)| group.skus.tier(*sku).map_or(0, usize::from);
         let tiers = self.gang.iter().zip(&models).map(tier).collect();
         let mut following = current;
         for group in (0..following.len()).rev() {

@@ -84,6 +84,11 @@ impl FreeCapacity {
         self.classes.range(..)
     }
 
+    /// Returns the model of each node, and what is free on it.
+    pub(crate) fn by_node(&self) -> impl Iterator<Item = (SkuId, &Resources)> + '_ {
+        self.skus.iter().copied().zip(self.free.iter().map(|free| &free.all))
+    }
+
     /// Returns the classes of one model with at least this much free GPU.
     pub(crate) fn of_model(&self, sku: SkuId, gpu_milli: u64) -> impl Iterator<Item = (&NodeClass, u64)> + '_ {
         let least = Resources { gpu_milli, ..Resources::default() };

@@ -5,12 +5,13 @@
 //! |---|---|
 //! | `clusters`, `free_capacity`, `node_classes`, `free_resources`, `models`, `profiles` | the clusters of a plan, and what is free in them; `plan_cache` keeps them for the next plan |
 //! | `evaluation`, `requirements`, `obstacles`, `exclusions`, `avoidance`, `price` | whether a cluster is feasible for a gang, and if not, why |
-//! | `fit`, `assignment`, `exact_search` | whether a gang fits into free capacity, and on which nodes |
+//! | `fit`, `accepted_models`, `assignment`, `exact_search` | whether a gang fits into free capacity, and on which nodes |
 //! | `score`, `waste`, `model_demand`, `cutting_stock` | which of several placements is best |
 //! | `ranking` | the best nodes of a cluster for a group, without a look at all of them |
 //! | `decision` | the reasons that a binding records |
 //! | `placer` | the clusters together with the waste model |
 
+mod accepted_models;
 mod assignment;
 pub(crate) mod avoidance;
 pub(crate) mod clusters;

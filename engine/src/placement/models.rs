@@ -71,12 +71,11 @@ impl ClusterModels {
     pub(crate) fn free_in(&self, capacity: &FreeCapacity) -> Amounts {
         let (mut cpu, mut memory, mut gpu) = (0u64, 0u64, 0u64);
         let mut by_model = vec![0u64; self.0.len()];
-        for (class, nodes) in capacity.classes() {
-            let free = class.free().all.times(nodes);
+        for (sku, free) in capacity.by_node() {
             cpu = cpu.saturating_add(free.cpu_milli);
             memory = memory.saturating_add(free.memory_mib);
             gpu = gpu.saturating_add(free.gpu_milli);
-            if let Some(of_model) = class.sku.and_then(|sku| by_model.get_mut(usize::from(sku))) {
+            if let Some(of_model) = sku.and_then(|sku| by_model.get_mut(usize::from(sku))) {
                 *of_model = of_model.saturating_add(free.gpu_milli);
             }
         }

@@ -93,12 +93,12 @@ pub(crate) fn obstacle_to_cluster(
 
 /// Returns an obstacle if no node of an accepted model shares its devices as a group needs it.
 fn other_sharing(target: &TargetCluster<'_>, need: &GroupNeed, shape: &GroupShape) -> Option<Obstacle> {
-    let models = shape.models().filter_map(|sku| target.models().at(sku));
-    let given: BTreeSet<Sharing> = models.flat_map(|model| &model.sharing).copied().collect();
+    let given = || shape.models().filter_map(|sku| target.models().at(sku)).flat_map(|model| &model.sharing).copied();
     let asked = need.each.gpu_milli;
-    if given.is_empty() || given.iter().any(|sharing| sharing.takes(asked).is_some()) {
+    if given().next().is_none() || given().any(|sharing| sharing.takes(asked).is_some()) {
         return None;
     }
+    let given: BTreeSet<Sharing> = given().collect();
     Some(Obstacle::OtherSharing { group: need.name.clone(), asked: Gpus(asked), given: given.into_iter().collect() })
 }
 

@@ -78,7 +78,7 @@ pub(crate) fn cost_per_hour(milli_per_gpu_hour: u64, gpu_milli: u64) -> u64 {
 /// Returns the models that a group accepts here and whose price is known, the best first.
 fn priced_models(target: &TargetCluster<'_>, need: &GroupNeed) -> Result<Vec<PricedModel>, Box<Obstacle>> {
     let gpu_milli = need.each.times(u64::from(need.count)).gpu_milli;
-    let accepted: Vec<u16> = target.accepted_models(need, ModelOrder::InOrder).into_iter().flatten().collect();
+    let accepted: Vec<u16> = target.accepted_models(need, ModelOrder::InOrder).iter().collect();
     let priced = accepted.iter().filter_map(|sku| {
         let cost = cost_per_hour(target.price(Some(*sku))?, gpu_milli);
         Some((target.sku(Some(*sku))?.clone(), cost))

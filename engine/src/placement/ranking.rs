@@ -7,8 +7,6 @@
 //!
 //! The result is the same as that of a look at every class: a property test checks that.
 
-use std::collections::BTreeMap;
-
 use smallvec::SmallVec;
 
 use super::fit::{GroupShape, NodeFilter, Scorer};
@@ -18,6 +16,9 @@ use super::waste::NodeWaste;
 /// How many classes a ranking keeps at least. Few in tests, so that small clusters reach the cases of
 /// large ones.
 const KEPT: usize = if cfg!(test) { 2 } else { 16 };
+/// How many it keeps at most for no other reason than that they are often used up. Scoring all classes again is
+/// most of what a busy group's searches cost.
+const KEPT_IF_BUSY: usize = 4 * KEPT;
 /// The most rankings of a cluster.
 const MAX_RANKINGS: usize = 1024;
 
@@ -38,9 +39,8 @@ impl Preference {
     #[inline]
     pub(super) fn of(group: &GroupShape, class: &NodeClass) -> Option<Self> {
         let needs_gpus = group.each.gpu_milli > 0;
-        let has_model = |tier: &Vec<u16>| class.sku.is_some_and(|sku| tier.contains(&sku));
         Some(Self {
-            tier: if needs_gpus { group.skus.iter().position(has_model)? as u16 } else { 0 },
+            tier: if needs_gpus { group.skus.tier(class.sku)? } else { 0 },
             failures: class.failures(),
             zone: group.profiles.of(class.profile),
             is_cpu_on_gpu_node: !needs_gpus && class.sku.is_some(),
@@ -78,7 +78,10 @@ struct Ranking {
 /// The rankings of a cluster.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Rankings {
-    by_group: BTreeMap<GroupShape, Ranking>,
+    by_group: Vec<(GroupShape, Ranking)>,
+    /// The fingerprint of each group. In a large fleet, rankings are rarely in the CPU's cache, and a scan of these
+    /// reads far less memory than a search in a tree.
+    fingerprints: Vec<u16>,
     /// The current waste of the class in each slot, which is the same for all groups.
     wastes: Vec<Option<(ClassHandle, NodeWaste)>>,
 }
@@ -95,15 +98,30 @@ impl Rankings {
         allowed: &dyn NodeFilter,
         scorer: &dyn Scorer,
     ) -> BestClasses {
-        let mut search = RankingSearch { classes, group, scorer, wastes: &mut self.wastes };
-        if let Some(ranking) = self.by_group.get_mut(group) {
-            return search.run(ranking, allowed);
-        }
-        if self.by_group.len() >= MAX_RANKINGS {
-            self.by_group.clear();
-        }
-        search.run(self.by_group.entry(group.clone()).or_default(), allowed)
+        let index = self.index_of(group);
+        RankingSearch { classes, group, scorer, wastes: &mut self.wastes }.run(&mut self.by_group[index].1, allowed)
     }
+
+    /// Returns the index of a group's ranking, which is added if there is none.
+    fn index_of(&mut self, group: &GroupShape) -> usize {
+        let fingerprint = fingerprint(group);
+        let mut known = self.fingerprints.iter().zip(&self.by_group);
+        known.position(|(other, (shape, _))| *other == fingerprint && shape == group).unwrap_or_else(|| {
+            if self.by_group.len() >= MAX_RANKINGS {
+                (self.by_group, self.fingerprints) = Default::default();
+            }
+            self.fingerprints.push(fingerprint);
+            self.by_group.push((group.clone(), Ranking::default()));
+            self.by_group.len() - 1
+        })
+    }
+}
+
+/// Returns a multiplicative hash of a group's size and models.
+fn fingerprint(group: &GroupShape) -> u16 {
+    let size = [group.count, group.each.cpu_milli, group.each.memory_mib, group.each.gpu_milli];
+    let numbers = size.into_iter().chain(group.models().map(u64::from));
+    (numbers.fold(0, |hash: u64, number| (hash ^ number).wrapping_mul(0x9e37_79b9_7f4a_7c15)) >> 48) as u16
 }
 
 /// One use of a ranking.
@@ -123,6 +141,7 @@ impl RankingSearch<'_> {
             if let Some(best) = self.select(ranking, allowed) {
                 return best;
             }
+            ranking.kept = ranking.kept.max((2 * ranking.kept).min(KEPT_IF_BUSY));
         }
         let mut kept = ranking.kept.max(KEPT);
         loop {

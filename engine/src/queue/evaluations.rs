@@ -11,7 +11,9 @@ use super::SchedulingPass;
 use super::request::{ClassId, PlacementRequest};
 use super::reservations::ReservationAccess;
 use crate::placement::clusters::TargetCluster;
-use crate::placement::evaluation::{ClusterSearch, FeasibleCluster, InfeasibleCluster, ReservedNodes, why_infeasible};
+use crate::placement::evaluation::{
+    ClusterSearch, FeasibleCluster, InfeasibleCluster, NodeVersion, ReservedNodes, why_infeasible,
+};
 use crate::placement::free_capacity::Generation;
 use crate::placement::requirements::data_step;
 use crate::state::reasons::Obstacle;
@@ -39,6 +41,8 @@ struct ClusterEvaluation {
     search: Option<ClusterSearch>,
     /// The free capacity to which the results apply.
     generation: Option<Generation>,
+    /// The chosen node, if the gang is a single member.
+    node: Option<NodeVersion>,
     found: Option<FeasibleCluster>,
     obstacle: Option<Box<InfeasibleCluster>>,
 }
@@ -76,13 +80,19 @@ impl<'a> SchedulingPass<'a> {
     ) -> Evaluations<'a> {
         let mut evaluations = self.earlier_evaluations(request, gang, access);
         for (target, cluster) in self.placer.targets.values_mut().zip(&mut evaluations.clusters) {
-            let generation = Some(target.free_capacity.generation());
-            let mut search =
-                || cluster.search.as_ref()?.run(target, &self.placer.waste_model, &request.requirements, gang, access);
-            if cluster.generation == generation {
-                debug_assert_eq!(cluster.found, search(), "a cached evaluation still holds");
+            let Some(search) = &cluster.search else { continue };
+            let (generation, waste) = (Some(target.free_capacity.generation()), &self.placer.waste_model);
+            let mut still_holds = cluster.generation == generation;
+            if !still_holds {
+                let node = search.best_node(target, waste, access);
+                still_holds = node.is_some() && node == cluster.node;
+                (cluster.node, cluster.obstacle, cluster.generation) = (node, None, generation);
+            }
+            let mut run = || search.run(target, waste, &request.requirements, gang, access);
+            if still_holds {
+                debug_assert_eq!(cluster.found, run(), "a cached evaluation still holds");
             } else {
-                (cluster.found, cluster.obstacle, cluster.generation) = (search(), None, generation);
+                cluster.found = run();
             }
         }
         evaluations
@@ -106,7 +116,7 @@ impl<'a> SchedulingPass<'a> {
                 let is_allowed = request.companion.as_ref().is_none_or(|(_, cluster)| cluster == name);
                 let search =
                     is_allowed.then(|| ClusterSearch::new(target, &request.requirements, request.framework, gang));
-                ClusterEvaluation { search, generation: None, found: None, obstacle: None }
+                ClusterEvaluation { search, generation: None, node: None, found: None, obstacle: None }
             });
             Evaluations { class, access: access.clone(), gang: gang.to_vec(), spec, clusters: clusters.collect() }
         })

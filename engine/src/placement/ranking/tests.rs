@@ -7,6 +7,7 @@ use protocol::resources::Resources;
 use protocol::sku::Sku;
 use protocol::workload::Spread;
 
+use crate::placement::accepted_models::AcceptedModels;
 use crate::placement::avoidance::NotAvoided;
 use crate::placement::clusters::LeastWaste;
 use crate::placement::fit::{Fit, GroupShape, Scorer, fit, packing_order};
@@ -38,12 +39,13 @@ enum Change {
 
 fn group() -> impl Strategy<Value = GroupShape> {
     let milli = prop_oneof![Just(0u64), (1..10u64).prop_map(|s| s * 100), (1..4u64).prop_map(|g| g * 1000)];
-    let skus = prop::sample::select(vec![vec![vec![0]], vec![vec![1], vec![0]], vec![vec![1, 0]], vec![vec![0, 1]]]);
+    let skus =
+        prop::sample::select(vec![vec![(0, 0)], vec![(1, 0), (0, 1)], vec![(1, 0), (0, 0)], vec![(0, 0), (1, 0)]]);
     let count = prop_oneof![2 => Just(1u64), 1 => 2..9u64];
     (1..5u64, milli, skus, count, any::<bool>()).prop_map(|(cpu, gpu_milli, skus, count, apart)| GroupShape {
         count,
         each: Resources { cpu_milli: cpu * 1000, memory_mib: 10, gpu_milli },
-        skus: if gpu_milli == 0 { vec![] } else { skus },
+        skus: AcceptedModels::by_rank(if gpu_milli == 0 { vec![] } else { skus }),
         spread: if apart { Spread::Nodes } else { Spread::None },
         profiles: Default::default(),
     })

@@ -294,6 +294,8 @@ pub struct Replica {
     /// The tick at which each of the other replicas last announced its release.
     announced_at: BTreeMap<ReplicaId, u64>,
     last_snapshot: LogIndex,
+    /// The tick at which this process began its last snapshot.
+    snapshot_at: Option<u64>,
     /// The tick at which the last chunk of a snapshot was written.
     chunk_at: u64,
     /// The last entry in the snapshot that is being encoded.
@@ -356,6 +358,7 @@ impl Replica {
             told: Confirmation::default(),
             announced_at: BTreeMap::new(),
             last_snapshot,
+            snapshot_at: None,
             encoding: None,
             chunk_at: 0,
             snapshot_bytes: snapshot.map_or(0, |s| s.bytes.len() as u64),

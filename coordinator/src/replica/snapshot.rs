@@ -22,6 +22,11 @@ const LONG_LOG: u64 = 64 * 1024 * 1024;
 /// The size at which the log is compacted regardless of its number of entries, in bytes. It exceeds
 /// the sum of what may wait for its commit and what stays behind a snapshot.
 const LARGE_LOG: u64 = 96 * 1024 * 1024;
+/// The shortest time between two snapshots that are not cheap, in ms. A busy replica would otherwise write one every
+/// few seconds, for a tenth of its CPU.
+const MIN_INTERVAL_MS: u64 = 30_000;
+/// The size of the log that ends this time early, in bytes.
+const HUGE_LOG: u64 = 2 * LARGE_LOG;
 
 #[derive(Record)]
 pub(super) struct StateSnapshot {
@@ -138,6 +143,7 @@ impl Replica {
             }
         } else if self.encoding.is_none() && self.snapshot_is_due() {
             self.encoding = Some(self.state.applied);
+            self.snapshot_at = Some(self.ticks);
             let (chunk_bytes, earlier_bytes) = (self.settings.chunk_bytes, self.snapshot_bytes as usize);
             let encoding = Encoding { state: self.state.clone(), chunk_bytes, earlier_bytes };
             self.outputs.push(Output::Encode(Box::new(encoding)));
@@ -165,10 +171,28 @@ impl Replica {
         // A state is only written again once the log has grown to twice its size, so that snapshots cost
         // less than the log. The log takes memory as well, so half the size suffices for a very large one.
         let enough = (2 * self.snapshot_bytes).min(LONG_LOG).max(self.snapshot_bytes / 2);
-        let is_worth_it = self.snapshot_bytes <= CHEAP_SNAPSHOT || log >= enough;
+        let since_ms = self.snapshot_at.map(|at| (self.ticks - at) * self.driver.config().tick_ms);
+        let is_early = since_ms.is_some_and(|ms| ms < MIN_INTERVAL_MS) && log < HUGE_LOG;
+        let is_worth_it = self.snapshot_bytes <= CHEAP_SNAPSHOT || (log >= enough && !is_early);
         if entries > 0 && protocol::planted::takes("early snapshot", 200) {
             return true;
         }
         is_worth_it && entries > 0 && (entries >= self.settings.snapshot_every || log >= LARGE_LOG)
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_that_is_encoded_in_place_has_the_derived_encoding() {
+        for length in [1, 23, 24, 256, 70_000] {
+            let state = vec![7; length];
+            let derived =
+                StateSnapshot { format: SNAPSHOT_FORMAT, hash: crc32fast::hash(&state), state: state.clone() };
+            assert_eq!(StateSnapshot::of(state), protocol::codec::encode_record(&derived).unwrap());
+        }
     }
 }

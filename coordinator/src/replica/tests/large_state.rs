@@ -46,3 +46,24 @@ fn a_large_state_takes_the_logs_place_opens_again_and_reaches_an_empty_follower(
     }
     assert_eq!(three.replicas[2].state_hash(), three.replicas[1].state_hash());
 }
+
+#[test]
+fn a_busy_replica_waits_half_a_minute_between_snapshots_of_a_large_state() {
+    let dirs: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
+    let mut three = Three::of((1..=3).map(|id| {
+        let settings = Settings { snapshot_every: 4, keep_entries: 0, ..Settings::new(ReplicaId(id), id) };
+        open(Store::open_dir(dirs[id as usize - 1].path(), ReplicaId(id)).unwrap(), Limits::default(), settings)
+    }));
+    let mut submit = |numbers: std::ops::Range<u64>, ticks| {
+        for number in numbers {
+            three.handle(1, Input::Propose(RequestId(number), command(&format!("w{number}"), BYTES)));
+            three.settle();
+        }
+        three.pass(ticks);
+        three.replicas[0].driver().store().latest_snapshot().unwrap().contents.bytes
+    };
+    let first = submit(0..8, 20);
+    assert!(first > MIB, "{first}");
+    assert_eq!(submit(8..20, 1_000), first);
+    assert!(submit(20..20, 300) > 20 * BYTES as u64);
+}

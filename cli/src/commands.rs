@@ -50,16 +50,14 @@ use crate::{demo, dev, roles};
 
 /// Creates the runtime for a command. Long-running roles use all cores. Other commands need one
 /// thread and start faster with it. So does the node role, because each thread costs memory on
-/// every node. A coordinator leaves one core to the thread that owns its replica.
+/// every node.
 pub fn runtime(command: &Command) -> anyhow::Result<tokio::runtime::Runtime> {
     use tokio::runtime::Builder;
     let mut builder = match command {
-        Command::Dev(_) | Command::Demo(_) | Command::Coordinator(_) | Command::Agent(_) => Builder::new_multi_thread(),
+        Command::Coordinator(_) => return Ok(roles::coordinator::runtime("transport")?),
+        Command::Dev(_) | Command::Demo(_) | Command::Agent(_) => Builder::new_multi_thread(),
         _ => Builder::new_current_thread(),
     };
-    if let Command::Coordinator(_) = command {
-        builder.worker_threads(std::thread::available_parallelism().map_or(1, |cores| (cores.get() - 1).max(1)));
-    }
     Ok(builder.enable_all().build()?)
 }
 

@@ -71,7 +71,7 @@ fn set_up_logging(command: &Command) {
     };
     let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| default.into());
     let colour = std::io::IsTerminal::is_terminal(&std::io::stderr());
-    let lines = tracing_subscriber::fmt::layer().with_ansi(colour).with_writer(std::io::stderr);
+    let lines = tracing_subscriber::fmt::layer().with_ansi(colour).with_writer(|| coordinator::run::LogWriter);
     // By default, lines that can't be written are reported on stderr, which may be what failed and
     // would then panic.
     tracing_subscriber::registry().with(filter).with(lines.log_internal_errors(false)).init();

@@ -41,7 +41,7 @@ pub fn start(id: ReplicaId) -> std::io::Result<EventListener> {
 fn log_all(events: &Receiver<FleetEvent>, dropped: &AtomicU64) {
     for first in events {
         std::thread::sleep(BATCH);
-        std::iter::once(first).chain(events.try_iter().take(MAX_WAITING)).for_each(log);
+        super::log_writer::burst(|| std::iter::once(first).chain(events.try_iter().take(MAX_WAITING)).for_each(log));
         let dropped = dropped.swap(0, Ordering::Relaxed);
         if dropped > 0 {
             tracing::warn!(dropped, "events are missing here: the log is written too slowly");

@@ -3,6 +3,7 @@
 
 mod core;
 mod event_log;
+mod log_writer;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -26,6 +27,7 @@ use crate::identity::workload_tokens::{self, Issuer, IssuerUrl, KeyError};
 use crate::raft::{Driver, DriverConfig, Store, driver, store};
 use crate::replica::{Fatal, Replica, Settings, StorageLimits};
 use crate::transport::{Certificates, INBOX_CAPACITY, PeerLinks, accept, follow_revocations};
+pub use log_writer::LogWriter;
 
 /// The configuration of a coordinator.
 pub struct Config {

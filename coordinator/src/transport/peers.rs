@@ -3,7 +3,7 @@
 //! stream of its own.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use protocol::codec::CodecError;
@@ -11,7 +11,7 @@ use protocol::ids::ReplicaId;
 use protocol::quic::{
     Address, ConnectFailed, FrameError, Holder, read_known_frame, replica_server_name, write_frame, write_queued,
 };
-use quinn::{ClientConfig, Connection, ConnectionError, Endpoint, SendStream};
+use quinn::{AckFrequencyConfig, ClientConfig, Connection, ConnectionError, Endpoint, SendStream, VarInt};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -30,6 +30,19 @@ const PARTS: usize = 4;
 const RETRY: Duration = Duration::from_millis(100);
 /// The priority of a stream that only sends when no other stream has data.
 const LOWEST_PRIORITY: i32 = -1;
+
+/// The number of packets that a peer may leave unacknowledged, and for how long. It is below QUIC's initial window.
+const UNACKNOWLEDGED: (VarInt, Duration) = (VarInt::from_u32(7), Duration::from_millis(10));
+
+/// Asks for fewer acknowledgements. Data flows one way, so each is a packet of its own, and by default they are a
+/// third of all packets.
+fn with_fewer_acknowledgements(mut config: ClientConfig) -> ClientConfig {
+    let (mut transport, mut frequency) = (protocol::quic::transport(), AckFrequencyConfig::default());
+    frequency.ack_eliciting_threshold(UNACKNOWLEDGED.0).max_ack_delay(Some(UNACKNOWLEDGED.1));
+    transport.ack_frequency_config(Some(frequency));
+    config.transport_config(Arc::new(transport));
+    config
+}
 
 /// The connections to all other replicas.
 pub struct PeerLinks {
@@ -69,7 +82,7 @@ impl PeerLinks {
             queues.insert(*to, (to_messages, to_parts));
             let link = Link {
                 endpoint: endpoint.clone(),
-                config: config.clone(),
+                config: with_fewer_acknowledgements(config.clone()),
                 to: *to,
                 address: address.clone(),
                 inbox: inbox.clone(),

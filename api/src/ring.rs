@@ -6,33 +6,45 @@
 //! The read only copies the changed workloads, because it runs on the core's thread. Events are
 //! ordered by the versions of their objects. So a watch can continue from any version that it has
 //! seen without missing an event.
+//!
+//! A busy replica that nobody watches would make thousands of events a second, only to drop them. So its batch stays
+//! open, and keeps the latest changes, until a watch begins or the load ends.
 
+mod batch;
 mod event;
+mod load;
 
-use std::cmp::Reverse;
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use engine::state::Workload;
-use protocol::ids::{LogIndex, Uid, WorkloadKey};
-use tokio::sync::{broadcast, watch};
+use protocol::ids::{LogIndex, Uid};
+use tokio::sync::{Notify, broadcast, watch};
+use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::Settings;
 use super::archive::{self, FoundWorkload};
-use super::objects::WorkloadCopy;
+use super::errors::ApiError;
 use super::reasons::Reasons;
-use coordinator::handle::{Change, Changes, Consistency, DeletedWorkload, Handle, View};
+use batch::{ChangeBatch, Entries};
+use coordinator::handle::{Changes, Consistency, Handle, View};
 use event::EventKind;
 pub use event::WorkloadEvent;
+use load::Load;
 
 /// The time within which changes are collected into one batch, so that the core does not have to
 /// serve a read for each.
 const BATCH: Duration = Duration::from_millis(5);
+/// The time after which a batch that stays open is looked at again.
+const OPEN_BATCH: Duration = Duration::from_millis(50);
 
 /// The most events by which the buffer grows for lists of submissions.
 const MAX_EXTRA: usize = 4 * protocol::api::MAX_LIST_ITEMS;
+
+/// An open batch keeps this many times as many changes as the buffer keeps events. A workload's changes in one batch
+/// make one event.
+const CHANGES_PER_EVENT: usize = 4;
 
 /// The start of a watch is older than the oldest event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,6 +58,8 @@ pub struct Expired {
 pub struct Ring {
     buffer: Mutex<EventBuffer>,
     head: watch::Sender<Option<LogIndex>>,
+    /// Tells the task that a watch has begun.
+    new_watch: Arc<Notify>,
     limit: usize,
     _task: DropGuard,
 }
@@ -68,15 +82,12 @@ impl Ring {
         let ring = Arc::new(Ring {
             buffer: Mutex::default(),
             head: watch::Sender::new(None),
+            new_watch: Arc::default(),
             limit: settings.ring.max(1),
             _task: stop.clone().drop_guard(),
         });
         let changes = handle.watch();
-        let weak = Arc::downgrade(&ring);
-        tokio::spawn(async move {
-            let publish = move |update: Update| weak.upgrade().map(|ring| ring.publish(update));
-            follow(handle, changes, reasons, stop, publish).await;
-        });
+        tokio::spawn(follow(handle, changes, reasons, stop, Arc::downgrade(&ring)));
         ring
     }
 
@@ -91,31 +102,41 @@ impl Ring {
         let mut start = buffer.events.partition_point(|e| e.position <= since);
         if repeat_last {
             let first = buffer.events.partition_point(|e| e.position < since);
-            if start - first > 1 {
+            if start - first > 1 || buffer.events.range(first..start).any(|event| event.is_shared) {
                 start = first;
             }
         }
-        Ok((buffer.events.range(start..).cloned().collect(), buffer.head.max(since)))
+        Ok((buffer.events.range(start..).cloned().collect(), buffer.head))
     }
 
-    /// Returns the last event of each workload up to a version, as far as they are kept.
+    /// Returns the last event of each workload up to a version, as far as they are kept. There are none if the
+    /// buffer has not reached it.
     pub fn latest_up_to(&self, version: LogIndex) -> HashMap<Uid, Arc<WorkloadEvent>> {
         let buffer = self.buffer.lock().unwrap_or_else(PoisonError::into_inner);
-        let earlier = buffer.events.iter().take_while(|event| event.position <= version);
+        let earlier = buffer.events.iter().take_while(|event| event.position <= version && version <= buffer.head);
         earlier.map(|event| (event.uid, event.clone())).collect()
     }
 
     /// Notifies about new versions; `None` until the first read.
     pub fn heads(&self) -> watch::Receiver<Option<LogIndex>> {
-        self.head.subscribe()
+        let heads = self.head.subscribe();
+        self.new_watch.notify_one();
+        heads
     }
 
-    /// Adds events. Returns true if anybody watches.
-    fn publish(&self, update: Update) -> bool {
+    fn is_watched(&self) -> bool {
+        self.head.receiver_count() > 0
+    }
+
+    fn publish(&self, update: Update) {
         let mut buffer = self.buffer.lock().unwrap_or_else(PoisonError::into_inner);
         match update {
             Update::Begin(at) => *buffer = EventBuffer { floor: at, head: at, ..EventBuffer::default() },
-            Update::Batch(events, head) => {
+            Update::Batch { after, events, head } => {
+                if after > buffer.head {
+                    // A watch at the last dropped entry may have seen only some of its events.
+                    *buffer = EventBuffer { floor: LogIndex(after.0 + 1), ..EventBuffer::default() };
+                }
                 // A list of submissions can have more events than the limit, and must not end all watches.
                 if events.len() > self.limit / 2 && events.windows(2).any(are_of_one_list) {
                     buffer.extra = buffer.extra.max(4 * events.len()).min(MAX_EXTRA);
@@ -128,7 +149,6 @@ impl Ring {
             }
         }
         self.head.send_replace(Some(buffer.head));
-        self.head.receiver_count() > 0
     }
 }
 
@@ -139,49 +159,23 @@ fn are_of_one_list(events: &[Arc<WorkloadEvent>]) -> bool {
 impl EventBuffer {
     /// Removes the events of the oldest log entry.
     fn drop_oldest(&mut self) {
-        let Some(oldest) = self.events.front().map(|e| e.position) else { return };
+        let Some((oldest, is_shared)) = self.events.front().map(|e| (e.position, e.is_shared)) else { return };
         let count = self.events.iter().take_while(|e| e.position == oldest).count();
         self.events.drain(..count);
         // If an entry caused several events, a watch that saw only some of them can't continue from
         // it.
-        self.floor = LogIndex(oldest.0 + u64::from(count > 1));
+        self.floor = LogIndex(oldest.0 + u64::from(is_shared || count > 1));
     }
 }
 
 enum Update {
     Begin(LogIndex),
-    Batch(Vec<Arc<WorkloadEvent>>, LogIndex),
-}
-
-/// The changes of one batch.
-#[derive(Default)]
-struct ChangeBatch(Vec<Changes>);
-
-impl ChangeBatch {
-    fn after(&self, head: LogIndex) -> impl Iterator<Item = &Change> {
-        self.0.iter().flat_map(|changes| changes.iter()).filter(move |change| change.index > head)
-    }
-
-    /// Returns the workloads that changed after `head`, each with the last log entry that changed it.
-    fn workloads(&self, head: LogIndex) -> Vec<(&WorkloadKey, LogIndex)> {
-        let changes = self.after(head);
-        let mut all: Vec<_> =
-            changes.flat_map(|change| change.changed.workloads.iter().map(|key| (key, change.index))).collect();
-        all.sort_unstable_by_key(|(key, index)| (*key, Reverse(*index)));
-        all.dedup_by_key(|(key, _)| *key);
-        all
-    }
-
-    /// Returns the workloads that were deleted after `head`, each with the log entry that deleted it.
-    fn gone(&self, head: LogIndex) -> impl Iterator<Item = (LogIndex, DeletedWorkload)> {
-        self.after(head).flat_map(|change| change.gone.iter().map(|gone| (change.index, gone.clone())))
-    }
-}
-
-/// A changed workload in its current state.
-struct ChangedWorkload {
-    changed_at: LogIndex,
-    found: FoundWorkload,
+    /// All events after one version, up to another.
+    Batch {
+        after: LogIndex,
+        events: Vec<Arc<WorkloadEvent>>,
+        head: LogIndex,
+    },
 }
 
 async fn follow(
@@ -189,101 +183,99 @@ async fn follow(
     mut changes: broadcast::Receiver<Changes>,
     reasons: Arc<Reasons>,
     stop: CancellationToken,
-    publish: impl Fn(Update) -> Option<bool>,
-) {
+    ring: Weak<Ring>,
+) -> Option<()> {
+    let (new_watch, mut load) = (ring.upgrade()?.new_watch.clone(), Load::new(Instant::now()));
     'begin: loop {
-        let begun = handle.read(Consistency::Stale, move |view| {
-            let mut changes = changes;
-            let _ = drain(&mut changes, &mut ChangeBatch::default());
-            (changes, view.state.applied)
-        });
-        let Ok((receiver, mut head)) = begun.await else { return };
-        changes = receiver;
-        if publish(Update::Begin(head)).is_none() {
-            return;
-        }
+        let begun = handle.read(Consistency::Stale, move |view| (changes.resubscribe(), view.state.applied));
+        let mut head;
+        (changes, head) = begun.await.ok()?;
+        ring.upgrade()?.publish(Update::Begin(head));
         loop {
-            let mut changed = ChangeBatch::default();
-            tokio::select! {
-                () = stop.cancelled() => return,
-                first = changes.recv() => match first {
-                    Ok(first) => changed.0.push(first),
-                    Err(broadcast::error::RecvError::Lagged(_)) => continue 'begin,
-                    Err(broadcast::error::RecvError::Closed) => return,
-                },
+            let mut batch = ChangeBatch::after(head);
+            match stop.run_until_cancelled(changes.recv()).await? {
+                Ok(first) => batch.push(first),
+                Err(broadcast::error::RecvError::Lagged(_)) => continue 'begin,
+                Err(broadcast::error::RecvError::Closed) => return None,
             }
             tokio::time::sleep(BATCH).await;
-            let own_reasons = reasons.clone();
-            let read = handle.read(Consistency::Stale, move |view| {
-                let mut changes = changes;
-                let complete = drain(&mut changes, &mut changed);
-                let now = look_up(view, &own_reasons, &changed, head);
-                (changes, complete, changed, now, view.state.applied, view.plan.is_none())
-            });
-            let Ok((receiver, complete, changed, now, applied, has_no_plan)) = read.await else { return };
-            changes = receiver;
-            if !complete {
-                continue 'begin;
+            let mut counted = 0;
+            loop {
+                if !batch.drain(&mut changes) {
+                    continue 'begin;
+                }
+                if !load.is_busy_with(batch.size() - counted, Instant::now()) || ring.upgrade()?.is_watched() {
+                    break;
+                }
+                batch.shrink_to(CHANGES_PER_EVENT * ring.upgrade()?.limit);
+                counted = batch.size();
+                let _ = tokio::time::timeout(OPEN_BATCH, new_watch.notified()).await;
             }
-            let (changed_at, found): (Vec<_>, Vec<_>) = now.into_iter().map(|now| (now.changed_at, now.found)).unzip();
+            let (own_reasons, after) = (reasons.clone(), batch.head());
+            let read = handle.read(Consistency::Stale, move |view| {
+                let found = batch.drain(&mut changes).then(|| look_up(view, &own_reasons, &batch));
+                (changes, found, view.state.applied, view.plan.is_none())
+            });
+            let (found, applied, has_no_plan);
+            (changes, found, applied, has_no_plan) = read.await.ok()?;
+            let Some(found) = found else { continue 'begin };
             // If archived workloads can't be loaded, watches can't be told about them and have to
             // list again.
-            let Ok(copy) = archive::load(&handle, found).await else { continue 'begin };
-            let events = events(changed.gone(head), changed_at.into_iter().zip(copy), head);
+            let Ok(events) = found.into_events(&handle, after).await else { continue 'begin };
+            let ring = ring.upgrade()?;
+            ring.publish(Update::Batch { after, events, head: applied });
             head = applied;
-            let Some(is_watched) = publish(Update::Batch(events, head)) else { return };
-            if is_watched && has_no_plan {
+            if ring.is_watched() && has_no_plan {
                 reasons.renew_for_later(&handle);
             }
         }
     }
 }
 
-/// Empties the channel. Returns false if changes were lost.
-fn drain(changes: &mut broadcast::Receiver<Changes>, changed: &mut ChangeBatch) -> bool {
-    loop {
-        match changes.try_recv() {
-            Ok(more) => changed.0.push(more),
-            Err(broadcast::error::TryRecvError::Lagged(_)) => return false,
-            Err(_) => return true,
-        }
-    }
+/// The workloads of a batch, as the read found them.
+#[derive(Default)]
+struct FoundChanges {
+    deletions: Vec<Arc<WorkloadEvent>>,
+    existing: Vec<FoundWorkload>,
+    /// The log entries that changed each existing one.
+    entries: Vec<Entries>,
 }
 
-/// Copies the changed workloads that still exist. Changes up to `head` were handled before.
-fn look_up(view: &View<'_>, reasons: &Reasons, changed: &ChangeBatch, head: LogIndex) -> Vec<ChangedWorkload> {
-    let changed = changed.workloads(head).into_iter();
-    reasons.with(view, |waiting| {
-        let now = |(key, changed_at): (&WorkloadKey, LogIndex)| {
-            let there = view.state.find(key)?;
-            Some(ChangedWorkload { changed_at, found: FoundWorkload::of(view, there, waiting) })
-        };
-        changed.filter_map(now).collect()
-    })
-}
-
-/// Returns the events of a batch in log order. Events up to `head` are in an earlier batch.
-fn events(
-    gone: impl Iterator<Item = (LogIndex, DeletedWorkload)>,
-    now: impl Iterator<Item = (LogIndex, Option<WorkloadCopy>)>,
-    head: LogIndex,
-) -> Vec<Arc<WorkloadEvent>> {
+/// Copies the changed workloads.
+fn look_up(view: &View<'_>, reasons: &Reasons, batch: &ChangeBatch) -> FoundChanges {
+    let (changed, mut found) = (batch.workloads(), FoundChanges::default());
     // Deletions are reported even for workloads that were created in the same batch: another read
     // may have seen them.
-    let gone = gone
-        .map(|(index, left)| WorkloadEvent::new(index, left.key, left.uid, EventKind::deleted(left.last, left.pool)));
-    let now = now.filter_map(|(changed_at, copy)| Some((changed_at, Box::new(copy?))));
-    let now = now.map(|(changed_at, copy)| {
-        let (position, key, uid) = (position(&copy.workload, changed_at), copy.workload.key.clone(), copy.workload.uid);
-        let is_new = copy.workload.created > head;
-        WorkloadEvent::new(position, key, uid, if is_new { EventKind::Added(copy) } else { EventKind::Modified(copy) })
+    for (gone, mut entries) in batch.gone() {
+        if let Ok(at) = changed.binary_search_by_key(&&gone.key, |(key, _)| key) {
+            entries.first = changed[at].1.first;
+        }
+        let kind = EventKind::deleted(gone.last.clone(), gone.pool.clone());
+        found.deletions.push(Arc::new(WorkloadEvent::new(entries, gone.key.clone(), gone.uid, kind)));
+    }
+    reasons.with(view, |waiting| {
+        for (key, entries) in changed {
+            let Some(record) = view.state.find(key) else { continue };
+            found.existing.push(FoundWorkload::of(view, record, waiting));
+            found.entries.push(entries);
+        }
     });
-    let mut events: Vec<_> = gone.chain(now).map(Arc::new).collect();
-    // The sort is stable, so a deletion stays before the creation of a workload with the same name.
-    events.sort_by(|a, b| (a.position, &a.key).cmp(&(b.position, &b.key)));
-    events
+    found
 }
 
-fn position(workload: &Workload, changed_at: LogIndex) -> LogIndex {
-    workload.version.max(changed_at)
+impl FoundChanges {
+    /// Returns the events in log order. Those up to `head` are in an earlier batch.
+    async fn into_events(self, handle: &Handle, head: LogIndex) -> Result<Vec<Arc<WorkloadEvent>>, ApiError> {
+        let mut events = self.deletions;
+        for (entries, copy) in self.entries.into_iter().zip(archive::load(handle, self.existing).await?) {
+            let Some(copy) = copy.map(Box::new) else { continue };
+            let entries = Entries { last: copy.workload.version.max(entries.last), ..entries };
+            let (key, uid) = (copy.workload.key.clone(), copy.workload.uid);
+            let kind = if copy.workload.created > head { EventKind::Added(copy) } else { EventKind::Modified(copy) };
+            events.push(Arc::new(WorkloadEvent::new(entries, key, uid, kind)));
+        }
+        // The sort is stable, so a deletion stays before the creation of a workload with the same name.
+        events.sort_by(|a, b| (a.position, &a.key).cmp(&(b.position, &b.key)));
+        Ok(events)
+    }
 }

@@ -214,9 +214,11 @@ impl WorkloadWatcher {
         }
         while !self.ended {
             self.heads.mark_unchanged();
-            match self.api.ring().since(self.cursor, std::mem::take(&mut self.repeat_last)) {
+            match self.api.ring().since(self.cursor, self.repeat_last) {
                 Ok((events, head)) => {
-                    let since = std::mem::replace(&mut self.cursor, head);
+                    // The buffer may not have reached the start of the watch yet.
+                    let since = self.cursor;
+                    (self.cursor, self.repeat_last) = (head.max(since), self.repeat_last && head < since);
                     let mut lines = String::new();
                     for event in events.iter().filter(|event| self.filter.includes(&event.key)) {
                         self.writer.write(&self.api, event, since, &mut lines);

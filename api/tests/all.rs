@@ -23,4 +23,5 @@ mod api_revocations;
 mod api_sign_in;
 mod api_trials;
 mod api_watch;
+mod api_watch_busy;
 mod api_workloads;

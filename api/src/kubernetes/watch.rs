@@ -202,7 +202,9 @@ impl Differences {
         if !is_unknown || kind == "ADDED" || !event.is_visible(api) {
             return Fingerprints::new();
         }
-        match self.earlier.remove(&event.uid).as_ref().and_then(|earlier| earlier.copy_for(api)) {
+        // If the event also stands for changes that the client has seen, that has a later state than any event.
+        let earlier = self.earlier.remove(&event.uid).filter(|_| event.first > since);
+        match earlier.as_ref().and_then(|earlier| earlier.copy_for(api)) {
             Some(copy) => self.fingerprints(&self.lister.objects(&copy)),
             // It may have any of them. A deletion too many does no harm, but a missing one would leave an object behind.
             None => all.iter().map(|object| (name_of(object).to_owned(), 0)).collect(),

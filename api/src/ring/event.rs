@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use engine::state::Workload;
 use protocol::ids::{LogIndex, PoolName, Uid, WorkloadKey};
 
+use super::batch::Entries;
 use crate::client::Client;
 use crate::objects::{self, WorkloadCopy};
 use crate::{Api, kubernetes, watch};
@@ -29,6 +30,10 @@ impl EventKind {
 pub struct WorkloadEvent {
     /// The position of the change in the log.
     pub position: LogIndex,
+    /// The position of the first change that it stands for. The states in between are not kept.
+    pub first: LogIndex,
+    /// True if other workloads have changed at its position too.
+    pub(super) is_shared: bool,
     /// The workload.
     pub key: WorkloadKey,
     /// Its UID.
@@ -39,8 +44,9 @@ pub struct WorkloadEvent {
 }
 
 impl WorkloadEvent {
-    pub(super) fn new(position: LogIndex, key: WorkloadKey, uid: Uid, kind: EventKind) -> Self {
-        Self { position, key, uid, kind, lines: Default::default() }
+    pub(super) fn new(entries: Entries, key: WorkloadKey, uid: Uid, kind: EventKind) -> Self {
+        let Entries { first, last: position, is_shared } = entries;
+        Self { position, first, is_shared, key, uid, kind, lines: Default::default() }
     }
 
     /// Returns its type for a watch that has reported everything up to `since`.
@@ -82,8 +88,8 @@ impl WorkloadEvent {
         let (copy, event, is_kubernetes) =
             (self.copy_for(api), self.type_after(since), api.client() == Client::Kubernetes);
         let write = || self.line(event, copy.as_deref(), is_kubernetes);
-        let is_shared = !matches!(copy, Some(Cow::Owned(_))) && event == self.type_after(LogIndex(0));
-        Some(if is_shared { self.lines[usize::from(is_kubernetes)].get_or_init(write).clone() } else { write() })
+        let is_common = !matches!(copy, Some(Cow::Owned(_))) && event == self.type_after(LogIndex(0));
+        Some(if is_common { self.lines[usize::from(is_kubernetes)].get_or_init(write).clone() } else { write() })
     }
 
     fn line(&self, event: &str, copy: Option<&WorkloadCopy>, is_kubernetes: bool) -> Arc<str> {

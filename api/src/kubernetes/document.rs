@@ -66,8 +66,7 @@ struct Document<Spec> {
     _kind: IgnoredAny,
     #[serde(default)]
     metadata: SentMetadata,
-    #[serde(rename = "spec")]
-    _spec: Spec,
+    spec: Spec,
     #[serde(default, rename = "status")]
     _status: IgnoredAny,
 }
@@ -81,6 +80,14 @@ pub fn decode<Spec: DeserializeOwned>(
     call: &Call,
     object: &mut Value,
 ) -> Result<(SentMetadata, Vec<String>), ApiError> {
+    decode_with_spec::<Spec>(call, object).map(|(metadata, warnings, _)| (metadata, warnings))
+}
+
+/// Does the same as [`decode`], and returns the specification too.
+pub fn decode_with_spec<Spec: DeserializeOwned>(
+    call: &Call,
+    object: &mut Value,
+) -> Result<(SentMetadata, Vec<String>, Spec), ApiError> {
     let validation = call.params.text("fieldValidation").unwrap_or("Strict");
     if !["Ignore", "Warn", "Strict"].contains(&validation) {
         return Err(ApiError::Malformed("parameter fieldValidation: write Ignore, Warn or Strict".into()));
@@ -90,7 +97,9 @@ pub fn decode<Spec: DeserializeOwned>(
         // Tracking the path of fields doubles the cost of parsing.
         let parsed = Document::<Spec>::deserialize(&*object).or_else(|_| serde_path_to_error::deserialize(&*object));
         let error = match parsed {
-            Ok(document) => return Ok((document.metadata, if validation == "Warn" { unknown } else { vec![] })),
+            Ok(Document { metadata, spec, .. }) => {
+                return Ok((metadata, if validation == "Warn" { unknown } else { vec![] }, spec));
+            }
             Err(error) => error,
         };
         let (path, problem) = (error.path().to_string(), error.inner().to_string());

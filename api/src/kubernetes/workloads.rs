@@ -6,7 +6,7 @@ use std::sync::Arc;
 use engine::commands::{Command, Edit, EditableFields, Outcome};
 use protocol::api::{API_VERSION, ClientMetadata, Metadata, WorkloadObject};
 use protocol::ids::{LogIndex, WorkloadKey, WorkloadName};
-use protocol::workload::{SpecError, without_server, workload_of};
+use protocol::workload::{SpecError, WorkloadSpec, without_server, workload_of};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -68,14 +68,16 @@ impl Stored {
     }
 }
 
-/// Submits an object. Returns it with warnings.
+/// Submits an object. Returns it with warnings. `spec` is its specification, if that was read before.
 pub async fn create(
     call: &Call,
     projection: Projection,
     new: &Value,
+    spec: Option<Box<WorkloadSpec>>,
     client: ClientMetadata,
 ) -> Result<(Stored, Vec<String>), ApiError> {
-    let (name, entry) = (name_of(new), Box::new(workload(call, projection, new)?.into()));
+    let name = name_of(new);
+    let entry = Box::new(spec.map_or_else(|| workload(call, projection, new), |spec| named(call, name, *spec))?.into());
     let key = key(call, name).ok_or_else(|| call.kind.not_found(name))?;
     let created = create_one(&call.api, entry, key.namespace, Some(client), call.dry_run).await;
     let Created { shown, warnings, .. } = created.map_err(|error| match error {
@@ -212,6 +214,11 @@ fn workload(call: &Call, projection: Projection, object: &Value) -> Result<Workl
         return workload_of(&manifest).map_err(|faults| kind.invalid(name, faults));
     }
     let spec = Deserialize::deserialize(&object["spec"]).map_err(|error| kind.invalid_field(name, "spec", error))?;
+    named(call, name, spec)
+}
+
+fn named(call: &Call, name: &str, spec: WorkloadSpec) -> Result<WorkloadObject, ApiError> {
+    let kind = call.kind;
     let name = WorkloadName::new(name).map_err(|error| kind.invalid_field(name, "metadata.name", error))?;
     let metadata = Metadata::named(name, call.namespace.clone());
     Ok(WorkloadObject { api_version: API_VERSION.into(), kind: kind.name.into(), metadata, spec, status: None })

@@ -141,7 +141,7 @@ async fn write(
     applied: Option<&Value>,
 ) -> Result<Written, ApiError> {
     let before = current.map_or(&Value::Null, |(object, _)| object);
-    let (client, mut warnings) = prepare(call, before, &mut new, applied)?;
+    let Prepared { client, spec, mut warnings } = prepare(call, before, &mut new, applied)?;
     let stored = match (call.kind.store, current) {
         (Store::Configuration(store), _) => {
             Box::pin(store.put(call, current.map(|(object, _)| object), &new, client)).await.map(Stored::Json)
@@ -150,7 +150,7 @@ async fn write(
             Box::pin(workloads::update(call, projection, (before, copy), &new, client)).await
         }
         (Store::Workloads(projection), _) => {
-            workloads::create(call, projection, &new, client).await.map(|(object, more)| {
+            workloads::create(call, projection, &new, spec, client).await.map(|(object, more)| {
                 warnings.extend(more);
                 object
             })
@@ -195,13 +195,17 @@ async fn lacks_only_its_pool(call: &Call, object: &Value, error: &ApiError) -> R
     }
 }
 
-/// Checks and completes an object. Returns the metadata to store with it, and warnings.
-fn prepare(
-    call: &Call,
-    before: &Value,
-    new: &mut Value,
-    applied: Option<&Value>,
-) -> Result<(ClientMetadata, Vec<String>), ApiError> {
+/// The results of checking an object.
+struct Prepared {
+    /// The metadata to store with it.
+    client: ClientMetadata,
+    /// Its specification, if it is of the kind `Workload`.
+    spec: Option<Box<WorkloadSpec>>,
+    warnings: Vec<String>,
+}
+
+/// Checks and completes an object.
+fn prepare(call: &Call, before: &Value, new: &mut Value, applied: Option<&Value>) -> Result<Prepared, ApiError> {
     let (kind, name) = (call.kind, call.manager()?);
     let (manager, mut managers) = (Manager { name: &name, api_version: kind.api_version }, Managers::of(before));
     if let Some(applied) = applied {
@@ -212,8 +216,14 @@ fn prepare(
     if new.get("spec").is_none() {
         new["spec"] = json!({});
     }
+    let mut spec = None;
     let (sent, warnings) = match kind.store {
-        Store::Workloads(Projection::Workload) => document::decode::<WorkloadSpec>(call, new),
+        Store::Workloads(Projection::Workload) => {
+            document::decode_with_spec(call, new).map(|(sent, warnings, parsed)| {
+                spec = Some(parsed);
+                (sent, warnings)
+            })
+        }
         Store::Workloads(_) => document::decode::<IgnoredAny>(call, new),
         Store::Configuration(store) => (store.decode)(call, new),
     }?;
@@ -242,7 +252,7 @@ fn prepare(
         return Err(ApiError::TooLarge(format!("spec: it would have more than {MAX_BODY} bytes")));
     }
     let faults = client.problems();
-    if faults.is_empty() { Ok((client, warnings)) } else { Err(kind.invalid(&sent.name, faults)) }
+    if faults.is_empty() { Ok(Prepared { client, spec, warnings }) } else { Err(kind.invalid(&sent.name, faults)) }
 }
 
 fn check_type(call: &Call, object: &Value) -> Result<(), ApiError> {

@@ -47,7 +47,7 @@ struct Sizes {
 pub fn run(quick: bool) -> Result<Figures> {
     let sizes = match quick {
         true => Sizes { objects: 500, watchers: 10, events: 20 },
-        false => Sizes { objects: 100_000, watchers: 1_000, events: 500 },
+        false => Sizes { objects: 100_000, watchers: 1_000, events: 2_000 },
     };
     let program = crate::built::tidewater()?;
     let folder = tempfile::tempdir_in(program.parent().context("a program lies in a folder")?)?;

@@ -43,7 +43,7 @@ pub async fn connect(kubeconfig: &Path) -> Result<Client, ClientError> {
     client(&config).map_err(|cause| ClientError::Kubeconfig { file: kubeconfig.to_owned(), cause })
 }
 
-/// What a client of another kind needs to reach a server.
+/// The address and credentials of a server, for clients other than kube-rs.
 #[derive(Debug)]
 pub struct ServerAccess {
     /// The server's address.

@@ -25,7 +25,7 @@ use crate::raft::wire::{HardState, RaftEntry};
 pub(super) const NAME: &str = "the write-ahead log";
 const LENGTH_BYTES: usize = size_of::<u32>();
 
-/// What the database knows of its WAL.
+/// The database's record of its WAL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Record)]
 pub(super) struct WalEpoch {
     /// The number of checkpoints so far. The records of this epoch are newer than the database.

@@ -67,7 +67,7 @@ fn a_crash_at_every_boundary_keeps_all_confirmed_batches() {
             let left = disk.after_crash(|piece| if seed == 0 { Fate::Lost } else { random.fate(piece) });
             let mut store = Store::open(left.clone(), ME).unwrap();
             assert!(expected[confirmed..=confirmed + 1].contains(&all_of(&store)), "boundary {boundary}, seed {seed}");
-            // What a torn record has left must not come back.
+            // The remains of a torn record must not come back.
             (0..2).for_each(|_| append(&mut store).unwrap());
             assert_eq!(all_of(&Store::open(left.after_crash(|_| Fate::Lost), ME).unwrap()), all_of(&store));
         }

@@ -123,8 +123,7 @@ pub(crate) async fn create_one(
     (entry, key, uid) = admit(api, entry, namespace).await?;
     let (mut all_warnings, object) = (std::mem::take(&mut entry.warnings), &mut entry.workload);
     api.note_objects([(&key, None)]);
-    // The specification is moved into the command, so that it is copied only once.
-    let spec = Box::new(std::mem::take(&mut object.spec));
+    let spec = Arc::new(std::mem::take(&mut object.spec));
     let command = Command::Submit { key: key.clone(), uid, spec }.with_metadata(metadata);
     let (about, reasons) = (Arc::new(key.clone()), dry_run.cache(api.reasons()));
     let look = move |outcome: &Outcome, view: &View<'_>| {

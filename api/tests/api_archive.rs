@@ -14,9 +14,9 @@ async fn start_with_objects() -> Core {
     core.join(info("eu-1", "eu-west", &["H100"]), vec![node("n-1", Some("H100"), 8)]).await;
     for (uid, name) in (1..).zip(["b", "d", "f", "z"]) {
         let spec = json!({"batch": {"command": ["true"], "groups": [{"cpu": 1, "memory": "1Gi", "gpus": 2}]}});
-        let spec = Box::new(serde_json::from_value(spec).unwrap());
+        let spec: protocol::workload::WorkloadSpec = serde_json::from_value(spec).unwrap();
         core.handle
-            .propose(Command::Submit { key: key(&format!("default/{name}")), uid: Uid(uid), spec })
+            .propose(Command::Submit { key: key(&format!("default/{name}")), uid: Uid(uid), spec: spec.into() })
             .await
             .unwrap();
         if name != "z" {

@@ -233,7 +233,7 @@ async fn a_token_of_other_data_is_expired() {
 /// Returns a state with this many queued workloads in ten namespaces.
 fn crowd(count: usize) -> State {
     let spec = json!({"batch": {"command": ["true"], "groups": [{"cpu": 1, "memory": "1Gi", "gpus": 1}]}});
-    let spec: Box<WorkloadSpec> = serde_json::from_value(spec).unwrap();
+    let spec: std::sync::Arc<WorkloadSpec> = serde_json::from_value(spec).unwrap();
     let mut state = State::default();
     for i in 1..=count {
         let key = key(&format!("team-{}/w-{i:07}", i % 10));

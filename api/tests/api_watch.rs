@@ -21,7 +21,8 @@ fn spec() -> Box<WorkloadSpec> {
 }
 
 async fn submit(core: &Core, name: &str, uid: u128) {
-    let command = Command::Submit { key: api_core::key(&format!("default/{name}")), uid: Uid(uid), spec: spec() };
+    let command =
+        Command::Submit { key: api_core::key(&format!("default/{name}")), uid: Uid(uid), spec: spec().into() };
     core.handle.propose(command).await.unwrap();
 }
 

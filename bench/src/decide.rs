@@ -177,8 +177,8 @@ impl SyntheticFleet {
             let batch = BatchSpec { command: vec!["true".into()], image: None, groups: vec![group] };
             let key =
                 WorkloadKey { namespace: Namespace::new("default")?, name: WorkloadName::new(format!("w{number}"))? };
-            let spec = Box::new(WorkloadSpec { batch: Some(batch), ..WorkloadSpec::default() });
-            self.apply(&Command::Submit { key, uid: Uid(number as u128 + 1), spec })?;
+            let spec = WorkloadSpec { batch: Some(batch), ..WorkloadSpec::default() };
+            self.apply(&Command::Submit { key, uid: Uid(number as u128 + 1), spec: spec.into() })?;
         }
         Ok(())
     }

@@ -252,7 +252,11 @@ fn cluster() -> ClusterName {
 
 fn submit(name: &str, uid: u128, spec: Value) -> Command {
     let key = WorkloadKey { namespace: "vision".parse().unwrap(), name: name.parse().unwrap() };
-    Command::Submit { key, uid: Uid(uid), spec: Box::new(serde_json::from_value(spec).unwrap()) }
+    Command::Submit {
+        key,
+        uid: Uid(uid),
+        spec: serde_json::from_value::<protocol::workload::WorkloadSpec>(spec).unwrap().into(),
+    }
 }
 
 fn batch(more: Value) -> Value {

@@ -34,8 +34,8 @@ fn planned() -> (State, Command) {
     history.accepted(Command::RaiseLevel { to: Level(4) }).unwrap();
     history.step(&Op::Term).unwrap();
     history.add_cluster("eu-2", vec![node("n", Some("H100"), resources(8, 8, 4))]).unwrap();
-    let spec = Box::new(batch(vec![group("w", 1, 1, 1, 1, &[])]));
-    history.accepted(Command::Submit { key: key("a"), uid: uid("a"), spec }).unwrap();
+    let spec = batch(vec![group("w", 1, 1, 1, 1, &[])]);
+    history.accepted(Command::Submit { key: key("a"), uid: uid("a"), spec: spec.into() }).unwrap();
     let binding = Command::Bind(Box::new(history.plan().bindings.remove(0)));
     let mut state = history.state.clone();
     apply(&mut state, Command::SetPool { name: script::pool("p"), spec: Box::default(), expect: Expect::Any }).unwrap();

@@ -141,7 +141,7 @@ fn commands() -> Vec<(&'static str, Command)> {
         ("Fence", Command::Fence(Box::new(fence))),
         ("SetTokenKey", Command::SetTokenKey { replica: ReplicaId(2), key: Some(token_key) }),
         ("OpenEpoch", Command::BeginTerm { term: Term(3) }),
-        ("Submit", Command::Submit { key: key("a"), uid: uid("a"), spec }),
+        ("Submit", Command::Submit { key: key("a"), uid: uid("a"), spec: spec.into() }),
         ("Bind", Command::Bind(Box::new(binding))),
         (
             "Join",
@@ -267,11 +267,11 @@ fn an_attempt_that_grew_and_is_to_shrink_has_these_bytes() {
     let all = [
         Command::BeginTerm { term },
         join,
-        Command::Submit { key: key("a"), uid: uid("a"), spec: Box::new(ray(1, vec![group.clone()])) },
+        Command::Submit { key: key("a"), uid: uid("a"), spec: ray(1, vec![group.clone()]).into() },
         Command::Submit {
             key: key("b"),
             uid: uid("b"),
-            spec: Box::new(batch(vec![support::group("w", 1, 8, 64, 1, &["H100"])])),
+            spec: batch(vec![support::group("w", 1, 8, 64, 1, &["H100"])]).into(),
         },
         Command::Bind(Box::new(Binding {
             key: key("a"),

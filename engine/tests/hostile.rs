@@ -90,11 +90,11 @@ fn a_gang_of_thousands_of_small_members_does_not_end_the_planner() {
         gpu: vec![],
     };
     let (incarnation, last_command) = (Incarnation(1), CommandNumber(0));
-    let spec = Box::new(batch(vec![group("a"), group("b")]));
+    let spec = batch(vec![group("a"), group("b")]);
     let commands = [
         Command::BeginTerm { term: Term(1) },
         Command::Join { info: info("eu-1", "eu-west"), incarnation, last_command, attempts: vec![] },
-        Command::Submit { key: key("w"), uid: uid("w"), spec },
+        Command::Submit { key: key("w"), uid: uid("w"), spec: spec.into() },
     ];
     for (index, command) in (1..).zip(commands) {
         state.apply(LogIndex(index), &command, UnixMs(0)).outcome.unwrap();
@@ -162,7 +162,7 @@ proptest! {
             let edit = engine::ahead::Edit::Submit { key: key("imagined"), spec: Box::new(spec.clone()) };
             let _result = whatif(state.clone(), fleet.capacity.clone(), PlannerMemory::new(0), UnixMs(at), &[edit]);
             let name = format!("w{i}");
-            apply(&mut state, Command::Submit { key: key(&name), uid: uid(&name), spec: Box::new(spec) });
+            apply(&mut state, Command::Submit { key: key(&name), uid: uid(&name), spec: spec.into() });
         }
         for binding in plan_on(&state, &fleet.capacity, &PlannerMemory::new(0), UnixMs(at), 16).bindings {
             prop_assert!(apply(&mut state, Command::Bind(Box::new(binding))), "a new binding was rejected");

@@ -43,7 +43,7 @@ proptest! {
         for (name, gpus) in [("a", own), ("b", DEVICES - own)].into_iter().filter(|(_, gpus)| *gpus > 0) {
             let mut spec = batch(vec![group("w", 1, 1, 1, gpus as u64, &["H100"])]);
             spec.idle_timeout = Some(Span(3 * ROUND_MS)).filter(|_| name == "a");
-            apply(&mut state, &Command::Submit { key: key(name), uid: uid(name), spec: Box::new(spec) }, 0);
+            apply(&mut state, &Command::Submit { key: key(name), uid: uid(name), spec: spec.into() }, 0);
             let plan = plan_on(&state, &fleet.capacity, &PlannerMemory::default(), UnixMs(0), 9);
             apply(&mut state, &Command::Bind(Box::new(plan.bindings[0].clone())), 0);
             let running = report(name, 1, 1, script::state_of("running"));

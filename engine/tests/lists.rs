@@ -29,11 +29,7 @@ fn state() -> State {
         for (i, name) in names.iter().enumerate() {
             let mut spec = batch(vec![group("workers", 1, 1, 1, 0, &[])]);
             spec.priority = (i % 3) as i32 - 1;
-            apply(&Command::Submit {
-                key: named(namespace, name),
-                uid: Uid((100 * n + i) as u128),
-                spec: Box::new(spec),
-            });
+            apply(&Command::Submit { key: named(namespace, name), uid: Uid((100 * n + i) as u128), spec: spec.into() });
         }
         for name in names.iter().step_by(3) {
             apply(&Command::Delete { key: named(namespace, name) });

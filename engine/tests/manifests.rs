@@ -59,7 +59,7 @@ fn submit(world: &mut OneCluster, name: &str, map: &str, content: Option<String>
     };
     let spec =
         WorkloadSpec { manifest: Some(NativeManifest::new(&job)), objects: vec![object], ..WorkloadSpec::default() };
-    world.apply(Command::Submit { key: key(name), uid: uid(name), spec: Box::new(spec) }).map(drop)
+    world.apply(Command::Submit { key: key(name), uid: uid(name), spec: spec.into() }).map(drop)
 }
 
 #[test]

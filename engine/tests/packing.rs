@@ -102,7 +102,7 @@ fn join(state: &mut State, name: &str, life: u128) {
 }
 
 fn submit(state: &mut State, name: &str, spec: WorkloadSpec) {
-    let command = Command::Submit { key: key(name), uid: uid(name), spec: Box::new(spec) };
+    let command = Command::Submit { key: key(name), uid: uid(name), spec: spec.into() };
     state.apply(LogIndex(state.applied.0 + 1), &command, UnixMs(0));
 }
 

@@ -94,7 +94,7 @@ impl World {
                     .as_ref()
                     .is_none_or(|restored| restored.strays.keys().any(|id| id.workload == first));
                 let uid = if is_first { first } else { second };
-                self.apply(Command::Submit { key: key(NAMES[*name]), uid, spec: Box::new(spec) })
+                self.apply(Command::Submit { key: key(NAMES[*name]), uid, spec: spec.into() })
             }
             Op::Plan => {
                 // This is longer than any retry delay.

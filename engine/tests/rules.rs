@@ -32,7 +32,7 @@ fn world() -> (State, Fleet) {
     fleet.set("eu-1", nodes.collect());
     let mut spec = batch(vec![group("w", 2, 8, 64, 8, &["H100"])]);
     spec.retries.limit = 50;
-    apply(&mut state, Command::Submit { key: key("a"), uid: uid("a"), spec: Box::new(spec) });
+    apply(&mut state, Command::Submit { key: key("a"), uid: uid("a"), spec: spec.into() });
     (state, fleet)
 }
 
@@ -96,7 +96,7 @@ fn a_binding_to_a_node_on_which_it_failed_lately_is_refused_unless_the_planner_s
 fn a_binding_that_puts_members_together_that_are_to_be_apart_is_refused() {
     let (mut state, fleet) = world();
     let mut spec = batch(vec![group("w", 2, 8, 64, 4, &["H100"])]);
-    let submit = |spec: &WorkloadSpec| Command::Submit { key: key("b"), uid: uid("b"), spec: Box::new(spec.clone()) };
+    let submit = |spec: &WorkloadSpec| Command::Submit { key: key("b"), uid: uid("b"), spec: spec.clone().into() };
     apply(&mut state, Command::Cancel { key: key("a") });
     let together = |state: &mut State| {
         let mut binding = binding(state, &fleet, 0);
@@ -235,10 +235,10 @@ fn a_workload_that_never_stops_coming_does_not_starve_a_big_gang() {
     apply(&mut state, Command::Cancel { key: key("a") });
     for round in 0..30 {
         let name = format!("small-{round}");
-        apply(&mut state, Command::Submit { key: key(&name), uid: uid(&name), spec: Box::new(one.clone()) });
+        apply(&mut state, Command::Submit { key: key(&name), uid: uid(&name), spec: one.clone().into() });
         if round == 5 {
             let big = batch(vec![group("w", 2, 8, 64, 8, &["H100"])]);
-            apply(&mut state, Command::Submit { key: key("big"), uid: uid("big"), spec: Box::new(big) });
+            apply(&mut state, Command::Submit { key: key("big"), uid: uid("big"), spec: big.into() });
         }
         for binding in plan(&state, &fleet.capacity, UnixMs(0), 10).bindings {
             let name = binding.key.name.to_string();
@@ -265,8 +265,8 @@ fn a_plan_explains_the_first_in_line_and_explain_explains_any() {
     let (mut state, fleet) = world();
     for i in 0..1500 {
         let name = format!("w{i}");
-        let spec = Box::new(batch(vec![group("w", 3, 8, 64, 8, &["H100"])]));
-        apply(&mut state, Command::Submit { key: key(&name), uid: uid(&name), spec });
+        let spec = batch(vec![group("w", 3, 8, 64, 8, &["H100"])]);
+        apply(&mut state, Command::Submit { key: key(&name), uid: uid(&name), spec: spec.into() });
     }
     let plan = plan(&state, &fleet.capacity, UnixMs(0), 10);
     assert_eq!(plan.waiting.len(), engine::plan::EXPLAINED);
@@ -284,7 +284,7 @@ fn a_launch_names_the_pool_to_which_an_owners_rule_led() {
     let rule = OwnershipSpec { pool: Some(pool.clone()), parent: None };
     apply(&mut state, Command::SetOwnershipRule { owner: key("a").namespace, spec: rule, expect: Expect::Absent });
     let spec = batch(vec![group("w", 2, 8, 64, 8, &["H100"])]);
-    apply(&mut state, Command::Submit { key: key("a"), uid: uid("a"), spec: Box::new(spec) });
+    apply(&mut state, Command::Submit { key: key("a"), uid: uid("a"), spec: spec.into() });
     let binding = binding(&state, &fleet, 0);
     let applied = apply(&mut state, Command::Bind(Box::new(binding)));
     let [Effect::Command { order: Order::Launch(launch), .. }] = &applied.effects[..] else { panic!("{applied:?}") };

@@ -63,7 +63,7 @@ fn apply(state: &mut State, command: Command) {
 /// Submits a workload directly. `protocol` would reject some of these gangs, but the planner has to
 /// handle them.
 fn submit(state: &mut State, name: &str, gang: &[GroupSpec]) {
-    apply(state, Command::Submit { key: key(name), uid: uid(name), spec: Box::new(batch(gang.to_vec())) });
+    apply(state, Command::Submit { key: key(name), uid: uid(name), spec: batch(gang.to_vec()).into() });
 }
 
 /// Returns whether all members fit. Tries every node and every device for each.

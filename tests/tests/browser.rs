@@ -268,7 +268,7 @@ fn spark(executors: u32) -> Box<protocol::workload::WorkloadSpec> {
 }
 
 async fn submit(core: &Core, name: &str, uid: u128, spec: Box<protocol::workload::WorkloadSpec>) {
-    let command = engine::commands::Command::Submit { key: key(name), uid: Uid(uid), spec };
+    let command = engine::commands::Command::Submit { key: key(name), uid: Uid(uid), spec: spec.into() };
     core.handle.propose(command).await.unwrap();
 }
 

@@ -58,7 +58,7 @@ pub fn fill(dir: &Path, (from, to): (usize, usize), on_progress: impl Fn(u64)) -
     let mut ended: Vec<(WorkloadKey, Uid)> = vec![];
     for first in (from..to).step_by(BATCH) {
         let numbers = first..to.min(first + BATCH);
-        let submit = |number| Command::Submit { key: key(number), uid: uid(number), spec: Box::new(spec.clone()) };
+        let submit = |number| Command::Submit { key: key(number), uid: uid(number), spec: spec.clone().into() };
         filler.commit(numbers.clone().map(submit).collect())?;
         let run = numbers.clone().filter(|number| number % QUEUED_OF != 0);
         filler.commit(run.clone().map(|number| bind(number, &spec, term)).collect())?;

@@ -57,7 +57,7 @@ fn command(name: &str, padding: usize) -> Command {
     Command::Submit {
         key: WorkloadKey { namespace: Namespace::new("a").unwrap(), name: WorkloadName::new(name).unwrap() },
         uid: Uid(name.bytes().fold(0, |sum, b| sum * 256 + u128::from(b))),
-        spec: Box::new(WorkloadSpec { batch: Some(batch), ..WorkloadSpec::default() }),
+        spec: WorkloadSpec { batch: Some(batch), ..WorkloadSpec::default() }.into(),
     }
 }
 
@@ -278,6 +278,7 @@ fn followers_and_the_next_leader_know_what_the_planner_remembers() {
 
     let mut another = command("v", 0);
     if let Command::Submit { spec, .. } = &mut another {
+        let spec = std::sync::Arc::make_mut(spec);
         spec.batch.as_mut().unwrap().groups[0].cpu = Cpu(2000);
     }
     three.handle(1, Input::Propose(RequestId(2), another));

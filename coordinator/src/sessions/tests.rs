@@ -385,7 +385,7 @@ fn fenced() -> (State, AttemptId) {
     info.frameworks.push(Framework::Batch);
     let mut state = State::default();
     let join = Command::Join { info, incarnation: Incarnation(7), last_command: CommandNumber(0), attempts: vec![] };
-    let submit = Command::Submit { key, uid, spec: Box::new(spec) };
+    let submit = Command::Submit { key, uid, spec: spec.into() };
     let commands = [Command::BeginTerm { term: Term(3) }, join, submit, Command::Bind(Box::new(binding))];
     for (index, command) in (1..).zip(&commands) {
         state.apply(LogIndex(index), command, UnixMs(1)).outcome.unwrap();

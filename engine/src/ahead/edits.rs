@@ -158,7 +158,7 @@ impl Projection {
             Edit::DeleteData { name } => self.must(Command::DeleteData { name: name.clone() }),
             Edit::Submit { key, spec } => {
                 let uid = free_uid(&self.state);
-                self.must(Command::Submit { key: key.clone(), uid, spec: spec.clone() })
+                self.must(Command::Submit { key: key.clone(), uid, spec: WorkloadSpec::clone(spec).into() })
             }
         }
     }

@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use protocol::workload::WorkloadSpec;
-
 use super::cancel::AfterEnd;
 use super::context::CommandContext;
 use super::submit::SentContents;
@@ -13,9 +11,7 @@ impl CommandContext<'_> {
     pub(super) fn apply(&mut self, command: &Command) -> Result<Outcome, Refusal> {
         match command {
             Command::BeginTerm { term } => self.begin_term(*term),
-            Command::Submit { key, uid, spec } => {
-                self.submit(key, *uid, Arc::new(WorkloadSpec::clone(spec)), &SentContents::new())
-            }
+            Command::Submit { key, uid, spec } => self.submit(key, *uid, Arc::clone(spec), &SentContents::new()),
             Command::SubmitList { items, atomic } => self.submit_list(items, *atomic),
             Command::Bind(binding) => self.bind(binding),
             Command::Join { info, incarnation, last_command, attempts } => {

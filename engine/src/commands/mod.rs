@@ -108,7 +108,7 @@ pub enum Command {
         /// Its UID.
         uid: Uid,
         /// Its specification.
-        spec: Box<WorkloadSpec>,
+        spec: Arc<WorkloadSpec>,
     },
     /// Binds a workload to a cluster and nodes.
     Bind(Box<Binding>),

@@ -175,7 +175,7 @@ mod tests {
             gpu: vec![],
         };
         let batch = BatchSpec { command: vec!["true".into()], image: None, groups: vec![group] };
-        let spec = Box::new(WorkloadSpec { batch: Some(batch), ..WorkloadSpec::default() });
+        let spec = Arc::new(WorkloadSpec { batch: Some(batch), ..WorkloadSpec::default() });
         let submit = Command::Submit { key: key.clone(), uid: Uid(7), spec: spec.clone() };
         let mut state = State::default();
         state.apply(LogIndex(1), &submit, UnixMs(1)).outcome.unwrap();

@@ -170,7 +170,7 @@ impl CureRun {
             }
             let (uid, spec) =
                 (Uid(of.0 ^ 0xcafe ^ (self.cured.len() as u128) << 32), batch(vec![group("w", 1, 1, 1, 0, &[])]));
-            self.history.accepted(Command::Submit { key: key.clone(), uid, spec: Box::new(spec) })?;
+            self.history.accepted(Command::Submit { key: key.clone(), uid, spec: spec.into() })?;
         }
         let uid = self.history.state.workloads[&key].uid;
         if self.history.state.workloads[&key].phase == Phase::Queued {

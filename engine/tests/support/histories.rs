@@ -256,7 +256,7 @@ impl History {
                 let zone = (*name == 2 && *priority > 0).then(|| Zone::new(ZONE).unwrap());
                 spec.placement.zones.require = zone.into_iter().collect();
                 spec.pool = POOLS.get(*pool).map(|p| script::pool(p).into());
-                Command::Submit { key: key(NAMES[*name]), uid: uid(NAMES[*name]), spec: Box::new(spec) }
+                Command::Submit { key: key(NAMES[*name]), uid: uid(NAMES[*name]), spec: spec.into() }
             }
             Op::SetData { name, gib, places } => {
                 // Sometimes there is no copy at all. Then it is rejected.

@@ -47,7 +47,7 @@ impl OneCluster {
     pub fn submit(&mut self, name: &str, (count, gpus): (u32, u64), change: impl FnOnce(&mut WorkloadSpec)) {
         let mut spec = super::batch(vec![group("w", count, gpus * 8, gpus * 64, gpus, &["H100"])]);
         change(&mut spec);
-        self.apply(Command::Submit { key: key(name), uid: uid(name), spec: Box::new(spec) }).unwrap();
+        self.apply(Command::Submit { key: key(name), uid: uid(name), spec: spec.into() }).unwrap();
     }
 
     /// Reports a state of a workload's live attempt.

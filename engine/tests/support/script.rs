@@ -230,10 +230,8 @@ impl World {
         match verb {
             "level" => Command::RaiseLevel { to: Level(number(words[0])) },
             "epoch" => Command::BeginTerm { term: Term(number(words[0])) },
-            "submit" => {
-                Command::Submit { key: key(words[0]), uid: uid(words[0]), spec: Box::new(spec_of(&words[1..])) }
-            }
-            "steal" => Command::Submit { key: key(words[0]), uid: Uid(1), spec: Box::new(spec_of(&words[1..])) },
+            "submit" => Command::Submit { key: key(words[0]), uid: uid(words[0]), spec: spec_of(&words[1..]).into() },
+            "steal" => Command::Submit { key: key(words[0]), uid: Uid(1), spec: spec_of(&words[1..]).into() },
             "report" => Command::Report { cluster: cluster(words[0]), report: parse_report(words[1]) },
             "lose" => Command::LoseCluster { cluster: cluster(words[0]) },
             "cancel" => match option(words, "by") {

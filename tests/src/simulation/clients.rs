@@ -267,7 +267,7 @@ impl Clients {
         match action {
             ClientAction::Submit(job) => {
                 let Job { uid, key, spec, .. } = &self.jobs[*job];
-                Some(Command::Submit { key: key.clone(), uid: *uid, spec: Box::new(spec.clone()) })
+                Some(Command::Submit { key: key.clone(), uid: *uid, spec: spec.clone().into() })
             }
             ClientAction::End { job, delete } => {
                 let key = self.jobs[*job].key.clone();

@@ -219,7 +219,7 @@ proptest! {
                     submitted += 1;
                     let name = WorkloadName::new(format!("w{submitted}")).unwrap();
                     let key = WorkloadKey { namespace: Namespace::new("default").unwrap(), name };
-                    let submit = Command::Submit { key, uid: Uid(submitted), spec: Box::new(spec(&groups)) };
+                    let submit = Command::Submit { key, uid: Uid(submitted), spec: spec(&groups).into() };
                     apply(&mut state, submit).outcome.unwrap();
                 }
                 Move::Plan => {

@@ -94,7 +94,7 @@ fn state() -> State {
     apply(&mut state, join(eu()));
     apply(&mut state, join(ClusterName::new("us-1").unwrap()));
     apply(&mut state, Command::SetTokenKey { replica: ReplicaId(9), key: Some(somebody()) });
-    apply(&mut state, Command::Submit { key, uid: UID, spec: Box::new(spec) });
+    apply(&mut state, Command::Submit { key, uid: UID, spec: spec.into() });
     apply(&mut state, Command::Bind(Box::new(binding)));
     state
 }

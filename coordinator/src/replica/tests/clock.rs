@@ -28,6 +28,7 @@ impl Running {
         three.connect(1, SessionId(1), &cluster);
         let mut submission = command("w", 0);
         if let Command::Submit { spec, .. } = &mut submission {
+            let spec = std::sync::Arc::make_mut(spec);
             spec.batch.as_mut().unwrap().groups[0].gpus = Gpus(1);
             spec.idle_timeout = Some(IDLE_TIMEOUT);
         }

@@ -9,7 +9,7 @@ use super::*;
 fn list(names: &[&str], padding: usize) -> Command {
     let item = |name: &&str| {
         let Command::Submit { key, uid, spec } = command(name, padding) else { unreachable!() };
-        Submission { key, uid, spec: spec.into(), metadata: None }
+        Submission { key, uid, spec, metadata: None }
     };
     Command::SubmitList { items: Arc::new(names.iter().map(item).collect()), atomic: true }
 }

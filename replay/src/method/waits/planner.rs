@@ -144,7 +144,7 @@ impl Run<'_> {
             expected_duration: self.terms.declared.then(|| Span(trace.jobs[job].duration_ms.max(1))),
             ..WorkloadSpec::default()
         };
-        self.apply(Command::Submit { key: key(pool, job), uid: uid(job), spec: Box::new(spec) })?;
+        self.apply(Command::Submit { key: key(pool, job), uid: uid(job), spec: spec.into() })?;
         Ok(())
     }
 

@@ -67,7 +67,7 @@ impl Workload {
     }
 
     pub fn submission(&self) -> Command {
-        Command::Submit { key: self.key.clone(), uid: self.uid, spec: Box::new(self.spec.clone()) }
+        Command::Submit { key: self.key.clone(), uid: self.uid, spec: self.spec.clone().into() }
     }
 
     /// Returns how the program runs in this pod. If an attempt fails, its first member does, and the

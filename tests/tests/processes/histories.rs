@@ -74,11 +74,12 @@ pub fn stale_reads(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     (1..=3).try_for_each(|id| federation.start_coordinator(id))?;
     let follower = federation.api.leader()? as usize % 3 + 1;
     let (history, _) = record(&mut federation, 1, Some(follower), |federation| {
-        for _ in 0..8 {
+        // After each pause, the reads race with the entries that the replica has missed, and may all lose.
+        for _ in 0..32 {
             federation.coordinator(follower)?.signal(Signal::STOP);
             sleep(Duration::from_millis(400));
             federation.coordinator(follower)?.signal(Signal::CONT);
-            sleep(Duration::from_millis(200));
+            sleep(Duration::from_millis(100));
         }
         Ok(())
     })?;

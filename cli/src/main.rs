@@ -18,7 +18,6 @@ macro_rules! print_error_line {
     }};
 }
 
-mod allocator;
 mod args;
 mod client;
 mod commands;
@@ -41,14 +40,14 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 use args::{Cli, Command};
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     let cli = Cli::from_command_line();
     // The guard forks processes, so it must run before there is any other thread.
     if let Command::Guard(guard) = cli.command {
         return guard::run(guard);
-    }
-    if let Command::Coordinator(_) = cli.command {
-        allocator::keep_freed_memory();
     }
     set_up_logging(&cli.command);
     let out = render::Out::new(&cli.global);

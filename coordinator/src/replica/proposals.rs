@@ -237,7 +237,7 @@ impl Replica {
         // The driver gets a number of this replica, because the number in a forwarded ID may be in
         // use here.
         let number = self.proposals.id().number;
-        self.driver.propose(number, bytes).map_err(|error| match error {
+        self.driver.propose(number, &bytes).map_err(|error| match error {
             AppendError::NotLeader { .. } => ProposeError::Lost,
             AppendError::Stopped => ProposeError::ShuttingDown,
             AppendError::Overloaded => ProposeError::Overloaded,

@@ -169,7 +169,7 @@ impl Replica {
         }
         let (log, entries) = (store.log_bytes(), self.state.applied.0 - self.last_snapshot.0);
         // A state is only written again once the log has grown to twice its size, so that snapshots cost
-        // less than the log. The log takes memory as well, so half the size suffices for a very large one.
+        // less than the log. A restart applies the whole log again, so half the size suffices for a very large one.
         let enough = (2 * self.snapshot_bytes).min(LONG_LOG).max(self.snapshot_bytes / 2);
         let since_ms = self.snapshot_at.map(|at| (self.ticks - at) * self.driver.config().tick_ms);
         let is_early = since_ms.is_some_and(|ms| ms < MIN_INTERVAL_MS) && log < HUGE_LOG;

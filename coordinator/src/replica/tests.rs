@@ -324,3 +324,18 @@ fn what_is_on_record_may_take_so_much_and_no_more() {
     three.settle();
     assert!(three.answers.last().unwrap().2.is_ok(), "its room is free again");
 }
+
+#[test]
+fn a_follower_that_is_behind_gets_entries_from_the_leaders_disk() {
+    let mut three = Three::new(Limits { max_cached_bytes: 0, max_message_bytes: 20_000, ..Limits::default() });
+    three.cut_off = [3].into();
+    // The entries are too large for the WAL, whose batches stay in memory.
+    for number in 0..12 {
+        three.handle(1, Input::Propose(RequestId(number), command(&format!("w{number}"), 300_000)));
+        three.settle();
+    }
+    assert!(three.replicas[0].driver().store().cached_entries().count() <= 2);
+    three.cut_off.clear();
+    three.pass(8);
+    assert_eq!((three.replicas[2].state().workloads.len(), three.replicas[2].status().snapshot), (12, LogIndex(0)));
+}

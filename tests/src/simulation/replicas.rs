@@ -95,7 +95,8 @@ impl ReplicaProcess {
                 fence_speed: SPEED,
                 ..Settings::new(id, 0)
             },
-            limits: chosen.limits,
+            // One replica keeps no applied entries in memory, one a few, and one all.
+            limits: Limits { max_cached_bytes: [0, 1_000, u64::MAX][place % 3], ..chosen.limits },
             election_seed,
             flush_planned: false,
             inbox: VecDeque::new(),

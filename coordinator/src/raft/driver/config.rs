@@ -28,6 +28,8 @@ pub struct Limits {
     pub max_uncommitted_bytes: u64,
     /// The maximum size of the committed entries after the first one that a step returns, in bytes.
     pub max_committed_bytes_per_step: u64,
+    /// The size of the entries in memory above which applied ones are evicted, in bytes.
+    pub max_cached_bytes: u64,
     /// The maximum size of a proposal, in bytes.
     pub max_proposal_bytes: usize,
     /// The maximum number of reads that wait for an index.
@@ -42,6 +44,7 @@ impl Default for Limits {
             max_inflight_messages: 256,
             max_uncommitted_bytes: 64 * MIB,
             max_committed_bytes_per_step: 8 * MIB,
+            max_cached_bytes: 4 * MIB,
             max_proposal_bytes: MAX_PROPOSAL_BYTES,
             max_reads: 100_000,
         }

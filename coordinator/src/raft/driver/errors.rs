@@ -3,7 +3,7 @@
 use protocol::ids::ReplicaId;
 
 use crate::raft::convert::NotOnTheWire;
-use crate::raft::store::{ChunkError, PersistError};
+use crate::raft::store::{ChunkError, PersistError, RunReadError};
 
 /// The reason why a driver could not start.
 #[derive(Debug, thiserror::Error)]
@@ -35,6 +35,9 @@ pub enum DriverError {
     /// A snapshot that was just written or checked can't be read.
     #[error("log store: the snapshot can't be read ({0}): check the disk, then restart this replica")]
     Snapshot(#[from] ChunkError),
+    /// Entries that a follower needs can't be read.
+    #[error("log store: the log can't be read ({0}): check the disk, then restart this replica")]
+    Log(#[from] RunReadError),
     /// Raft returned an unexpected message, which is a defect.
     #[error(transparent)]
     Message(#[from] NotOnTheWire),

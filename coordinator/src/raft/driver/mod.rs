@@ -211,7 +211,7 @@ impl Driver {
     /// in [`Committed::own`] if the entry is committed during this run of the driver, or in
     /// [`StepOutput::dropped`] if it certainly never will be. If leadership is lost before either,
     /// the entry may still be committed.
-    pub fn propose(&mut self, id: u64, payload: Vec<u8>) -> Result<(), AppendError> {
+    pub fn propose(&mut self, id: u64, payload: &[u8]) -> Result<(), AppendError> {
         if !self.usable {
             return Err(AppendError::Stopped);
         }
@@ -229,7 +229,7 @@ impl Driver {
         if self.node.raft.lead_transferee.is_some() || (full && uncommitted > 0) {
             return Err(AppendError::Overloaded);
         }
-        self.proposals.push(self.reads.tag(id), &payload);
+        self.proposals.push(self.reads.tag(id), payload);
         Ok(())
     }
 

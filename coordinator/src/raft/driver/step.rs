@@ -86,6 +86,8 @@ impl Driver {
         if !self.usable {
             return Err(DriverError::Stopped);
         }
+        let begun = self.node.mut_store().begin_step(self.last_returned, self.config.limits.max_cached_bytes);
+        begun.inspect_err(|_| self.usable = false)?;
         if self.role_changed() {
             // The old leader may never respond, and Raft does not report that. Responses that have
             // already arrived remain valid.

@@ -1,9 +1,8 @@
 //! The log store of a replica, on redb: entries, hard state, voters, snapshot and identity.
 //!
-//! One `Batch` is written with one sync, and a crash leaves all of it or nothing (`write`). The log
-//! since the last compaction is also in memory, so that Raft's reads never touch the disk and can't
-//! fail. Compaction limits that memory ([`Store::log_bytes`]). The state of a snapshot is only on
-//! disk, in chunks (`snapshots`).
+//! One `Batch` is written with one sync, and a crash leaves all of it or nothing (`write`). The end of
+//! the log is also in memory (`cache`), so Raft only reads the disk for a follower that is behind
+//! (`read`). The state of a snapshot is only on disk, in chunks (`snapshots`).
 //!
 //! Only the driver uses the store, through `record_start`, `persist` and Raft's `Storage` trait
 //! (`storage`). `open` creates, opens and checks a store.
@@ -12,9 +11,11 @@
 //! unknown until it is reopened, because a failed fsync must not be repeated.
 
 mod archive;
+mod cache;
 mod confirmations;
 mod older;
 mod open;
+mod read;
 mod restored;
 mod runs;
 mod snapshots;
@@ -22,7 +23,6 @@ mod storage;
 mod wal;
 mod write;
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use ::raft::eraftpb;
@@ -32,7 +32,9 @@ use protocol::ids::ReplicaId;
 use redb::{Database, TableDefinition, WriteTransaction};
 
 use super::record;
-use super::wire::{ConfState, HardState, RaftEntry, SnapshotMetadata};
+use super::wire::{ConfState, HardState, SnapshotMetadata};
+use cache::LogCache;
+use read::DiskReads;
 use runs::EntryRuns;
 use snapshots::Places;
 use wal::Wal;
@@ -42,6 +44,7 @@ pub use archive::{ArchivePage, ArchiveReadError, ArchiveReader, ArchivedRecord, 
 pub use confirmations::{Confirmation, Confirmations};
 pub use open::{FormatError, OpenError, StoreFiles};
 pub use restored::{MakeError, UNFINISHED};
+pub use runs::RunReadError;
 pub use snapshots::{Chunk, ChunkError, SnapshotReader, StoredSnapshot};
 
 /// The latest format. It only changes for differences that a reader can't detect in
@@ -205,8 +208,8 @@ pub struct Store {
     truncated: LogPosition,
     voter_status: VoterStatus,
     confirmations: Confirmations,
-    entries: VecDeque<eraftpb::Entry>,
-    entry_bytes: u64,
+    cache: LogCache,
+    disk_reads: DiskReads,
     runs: EntryRuns,
     snapshot: Option<StoredSnapshot>,
     /// True if the current snapshot is damaged. It is not offered to followers until another one
@@ -248,13 +251,12 @@ impl Store {
 
     /// Returns the index of the last entry; `first() - 1` if the log is empty.
     pub fn last(&self) -> u64 {
-        self.truncated.index + self.entries.len() as u64
+        self.truncated.index + self.cache.len() as u64
     }
 
-    /// Returns the size of the log's entries in bytes. They are on disk and in memory, and the
-    /// caller compacts the log when they get too large.
+    /// Returns the size of the log's entries in bytes. The caller compacts the log when they get too large.
     pub fn log_bytes(&self) -> u64 {
-        self.entry_bytes
+        self.cache.bytes()
     }
 
     /// Returns term, vote and commit index as they are on disk.
@@ -270,14 +272,6 @@ impl Store {
     /// Returns how often a driver was started on the store.
     pub fn start_number(&self) -> u64 {
         self.identity.life
-    }
-
-    /// Returns a copy of the entries from `low` to before `high`, as far as the log has them, for
-    /// checks in tests.
-    pub fn log(&self, low: u64, high: u64) -> Vec<RaftEntry> {
-        let from = low.saturating_sub(self.first()) as usize;
-        let to = high.saturating_sub(self.first()) as usize;
-        self.entries.iter().take(to).skip(from).map(Into::into).collect()
     }
 
     /// Returns the metadata of the latest snapshot.
@@ -332,17 +326,17 @@ impl Store {
             return Some(self.truncated.term);
         }
         let offset = index.checked_sub(self.first())?;
-        self.entries.get(usize::try_from(offset).ok()?).map(|entry| entry.term)
+        self.cache.term(usize::try_from(offset).ok()?)
     }
 
     /// Returns the last entry to delete for a snapshot at `index`. At most `keep` entries with at
     /// most `bytes` bytes stay before it.
     pub(super) fn last_before(&self, index: u64, keep: u64, bytes: u64) -> u64 {
-        let held = self.entries.iter().take((index - self.truncated.index) as usize);
+        let sizes = self.cache.sizes_before((index - self.truncated.index) as usize);
         let mut free_bytes = bytes;
-        let remaining = held.rev().take_while(|entry| {
-            let fits = size(entry) <= free_bytes;
-            free_bytes = free_bytes.saturating_sub(size(entry));
+        let remaining = sizes.rev().take_while(|size| {
+            let fits = *size <= free_bytes;
+            free_bytes = free_bytes.saturating_sub(*size);
             fits
         });
         index - (remaining.take(usize::try_from(keep).unwrap_or(usize::MAX)).count() as u64)

@@ -9,7 +9,6 @@
 //! last batch of a process that did not close its store. With one sync per batch,
 //! nothing later vouches for it.
 
-use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,6 +20,8 @@ use redb::backends::FileBackend;
 use redb::{Database, DatabaseError, ReadableDatabase, StorageBackend, StorageError};
 
 use super::archive::ARCHIVE;
+use super::cache::LogCache;
+use super::read::DiskReads;
 use super::runs::{self, EntryRuns};
 use super::snapshots::{CHUNKS, Places};
 use super::wal::{self, Wal, WalBatch, WalEpoch};
@@ -254,7 +255,8 @@ impl Store {
         batches.into_iter().try_for_each(|batch| records.replay(batch, &mut entries))?;
         records.check(&entries)?;
         let places = read_snapshot(&db, records.snapshot.as_ref())?;
-        let entries: VecDeque<_> = entries.into_iter().map(Into::into).collect();
+        let mut cache = LogCache::default();
+        entries.into_iter().for_each(|entry| cache.push(entry.into()));
         Ok(Store {
             db: db.into(),
             identity: records.identity,
@@ -263,9 +265,9 @@ impl Store {
             truncated: records.truncated,
             voter_status: records.voter_status,
             confirmations: records.confirmations,
-            entry_bytes: entries.iter().map(super::size).sum(),
-            entries_in_wal: entries.len() - in_database,
-            entries,
+            entries_in_wal: cache.len() - in_database,
+            cache,
+            disk_reads: DiskReads::default(),
             runs,
             snapshot: records.snapshot,
             is_snapshot_damaged: false,
@@ -443,6 +445,7 @@ fn read_log(db: &Database, truncated: LogPosition, release: &str) -> Result<(Ent
     let log = transaction.open_table(LOG).map_err(|cause| damaged("the table `log`", cause))?;
     EntryRuns::read(&log, truncated).map_err(|error| match error {
         runs::RunReadError::Storage(cause) => storage(cause),
+        runs::RunReadError::Table(cause) => OpenError::Read { cause },
         runs::RunReadError::Damaged { what, cause } => damaged(what, cause),
         runs::RunReadError::Record { what, cause } => unreadable(what, cause, release),
     })

@@ -18,9 +18,11 @@ use crate::raft::wire::RaftEntry;
 /// The table of runs, for writing.
 pub(super) type LogTable<'t> = Table<'t, u64, &'static [u8]>;
 
-/// The size at which a run takes no more entries, in bytes. So no run is much larger than this plus
-/// the largest entry ([`MAX_PROPOSAL_BYTES`](crate::raft::wire::MAX_PROPOSAL_BYTES)).
-const FULL_RUN_BYTES: u64 = 1024 * 1024;
+/// The maximum size of a run of several entries, in bytes. redb rounds a page up to a power of two, and writes all of
+/// it, so this leaves room for the page's header.
+const MAX_RUN_BYTES: u64 = 256 * 1024 - 128;
+/// The maximum size of an encoded entry's other fields.
+const FIELD_BYTES: u64 = 32;
 
 /// Consecutive entries.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
@@ -31,9 +33,8 @@ protocol::stored! {
     EntryRun: 16 * 1024 * 1024,
 }
 
-/// The maximum number of runs that are deleted with one batch. A long log has tens of thousands,
-/// and deleting them takes a while.
-const REMOVED_AT_A_TIME: usize = 512;
+/// The maximum number of runs that are deleted with one batch. redb reads each to delete it.
+const REMOVED_AT_A_TIME: usize = 32;
 
 /// The runs in the table.
 #[derive(Debug, Default)]
@@ -53,19 +54,15 @@ impl EntryRuns {
         log.retain(|_, _| false)
     }
 
-    /// Writes entries, which replace all entries of the log from the first of them on. `held` are
-    /// the log's current entries. The first of them follows `truncated`.
-    pub(super) fn write(
+    /// Writes entries, which replace all entries of the log from the first of them on. `held` is the
+    /// current end of the log, at least from the beginning of that entry's run on.
+    pub(super) fn replace(
         &mut self,
         log: &mut LogTable<'_>,
         held: &VecDeque<eraftpb::Entry>,
-        truncated: LogPosition,
         entries: &[eraftpb::Entry],
     ) -> Result<(), PersistError> {
         let Some(first) = entries.first().map(|entry| entry.index) else { return Ok(()) };
-        if first > truncated.index + held.len() as u64 {
-            return self.append(log, entries.iter());
-        }
         // The run that contains `first` is written again with the entries that remain.
         let from = self.first_index_of(first);
         log.retain_in(from.., |_, _| false)?;
@@ -82,11 +79,12 @@ impl EntryRuns {
     ) -> Result<(), PersistError> {
         let (mut run, mut bytes) = (Vec::with_capacity(entries.size_hint().0), 0);
         for entry in entries {
-            if bytes >= FULL_RUN_BYTES {
+            let more = super::size(entry) + FIELD_BYTES;
+            if bytes + more > MAX_RUN_BYTES {
                 self.seal(log, &mut run)?;
                 bytes = 0;
             }
-            bytes += super::size(entry);
+            bytes += more;
             run.push(entry.into());
         }
         self.seal(log, &mut run)
@@ -102,7 +100,7 @@ impl EntryRuns {
     }
 
     /// Returns the first index of the run that contains this entry.
-    fn first_index_of(&self, index: u64) -> u64 {
+    pub(super) fn first_index_of(&self, index: u64) -> u64 {
         let after = self.first_indices.partition_point(|begin| *begin <= index);
         after.checked_sub(1).map_or(index, |at| self.first_indices[at])
     }
@@ -129,6 +127,21 @@ impl EntryRuns {
         Ok(())
     }
 
+    /// Reads an entry, and those after it in its run.
+    pub(super) fn read_from(
+        &self,
+        log: &impl ReadableTable<u64, &'static [u8]>,
+        index: u64,
+    ) -> Result<Vec<RaftEntry>, RunReadError> {
+        let begin = self.first_index_of(index);
+        let run = log.get(begin)?.map(|sealed| decode(begin, sealed.value())).transpose()?.unwrap_or_default();
+        let entries: Vec<_> = run.into_iter().skip_while(|entry| entry.index != index).collect();
+        if entries.is_empty() {
+            return Err(RunReadError::Damaged { what: name_of(begin), cause: format!("entry {index} is missing") });
+        }
+        Ok(entries)
+    }
+
     /// Reads all runs. Returns the entries after `truncated`, or an error that names the first
     /// inconsistent run.
     pub(super) fn read(
@@ -141,10 +154,8 @@ impl EntryRuns {
         for row in log.iter()? {
             let (begin, sealed) = row?;
             let begin = begin.value();
-            let damaged =
-                |cause: String| RunReadError::Damaged { what: format!("the run of entries from {begin}"), cause };
-            let EntryRun(run) = record::read(&begin.to_be_bytes(), sealed.value())
-                .map_err(|cause| RunReadError::Record { what: format!("the run of entries from {begin}"), cause })?;
+            let damaged = |cause: String| RunReadError::Damaged { what: name_of(begin), cause };
+            let run = decode(begin, sealed.value())?;
             // The first run may begin at any entry up to the first one that is needed.
             let mut next = expected.unwrap_or(begin.min(truncated.index + 1));
             if begin != next {
@@ -172,12 +183,26 @@ impl EntryRuns {
     }
 }
 
+fn name_of(begin: u64) -> String {
+    format!("the run of entries from {begin}")
+}
+
+fn decode(begin: u64, sealed: &[u8]) -> Result<Vec<RaftEntry>, RunReadError> {
+    let run = record::read(&begin.to_be_bytes(), sealed);
+    run.map(|EntryRun(entries)| entries).map_err(|cause| RunReadError::Record { what: name_of(begin), cause })
+}
+
 /// The reason why the runs could not be read.
-#[derive(Debug)]
-pub(super) enum RunReadError {
+#[derive(Debug, thiserror::Error)]
+pub enum RunReadError {
     /// The disk failed, or redb found damage.
-    Storage(StorageError),
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    /// The table can't be opened.
+    #[error(transparent)]
+    Table(#[from] redb::Error),
     /// A run can't be decoded.
+    #[error("{what}: {cause}")]
     Record {
         /// The run.
         what: String,
@@ -185,16 +210,11 @@ pub(super) enum RunReadError {
         cause: RecordError,
     },
     /// A run is inconsistent.
+    #[error("{what}: {cause}")]
     Damaged {
         /// The run.
         what: String,
         /// The inconsistency.
         cause: String,
     },
-}
-
-impl From<StorageError> for RunReadError {
-    fn from(cause: StorageError) -> Self {
-        RunReadError::Storage(cause)
-    }
 }

@@ -1,5 +1,4 @@
-//! Raft's access to the store. All reads are served from memory and can't fail because of the disk.
-//! Of a snapshot, Raft only gets the metadata.
+//! Raft's access to the store. Of a snapshot, Raft only gets the metadata.
 
 use ::raft::eraftpb::{Entry, Snapshot};
 use ::raft::{Error, GetEntriesContext, RaftState, StorageError};
@@ -25,16 +24,8 @@ impl ::raft::Storage for Store {
         if high > self.last() + 1 {
             return Err(Error::Store(StorageError::Unavailable));
         }
-        let (from, to) = ((low - self.first()) as usize, (high - self.first()) as usize);
-        let most = max_size.into().unwrap_or(u64::MAX);
-        let mut bytes = 0;
-        let fits = |entry: &&Entry| {
-            // Raft counts the encoded size. This is a sufficient estimate of the other fields.
-            let first = bytes == 0;
-            bytes += super::size(entry) + 16;
-            first || bytes <= most
-        };
-        Ok(self.entries.range(from..to).take_while(fits).cloned().collect())
+        let entries = self.read_for_raft(low..high, max_size.into().unwrap_or(u64::MAX));
+        entries.ok_or(Error::Store(StorageError::LogTemporarilyUnavailable))
     }
 
     fn term(&self, index: u64) -> ::raft::Result<u64> {

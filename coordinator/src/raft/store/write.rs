@@ -1,10 +1,9 @@
 //! Makes changes of a store durable. A small batch that only appends goes to the write-ahead log, and
 //! everything else to a transaction of the database.
 
-use std::collections::VecDeque;
-
 use redb::WriteTransaction;
 
+use super::cache::LogCache;
 use super::snapshots::{CHUNKS, write_chunk};
 use super::wal::WalBatch;
 use super::{
@@ -94,7 +93,8 @@ impl Store {
                 open::write_format(&mut state, if epoch.is_some() { FORMAT } else { FORMAT_WITHOUT_WAL })?;
                 epoch.iter().try_for_each(|epoch| put(&mut state, name::WAL_EPOCH, epoch))?;
                 if store.wal.has_records() {
-                    let in_wal = store.entries.range(store.entries.len() - store.entries_in_wal..);
+                    let latest = store.cache.latest();
+                    let in_wal = latest.range(latest.len() - store.entries_in_wal..);
                     store.runs.append(&mut transaction.open_table(LOG)?, in_wal)?;
                     put(&mut state, name::HARD_STATE, &store.hard_state)?;
                     put(&mut state, name::CONFIRMATIONS, &store.confirmations)?;
@@ -141,16 +141,15 @@ impl Store {
             put(state, name::TRUNCATED, &LogPosition::of(snapshot))?;
             put(state, name::CONF_STATE, &snapshot.conf_state)?;
         }
-        let (held, before) = match &batch.install {
-            Some(placed) => (&VecDeque::new(), LogPosition::of(&placed.snapshot)),
-            None => (&self.entries, self.truncated),
-        };
-        self.runs.write(&mut log, held, before, batch.entries)?;
+        let last = batch.install.as_ref().map_or(self.last(), |placed| placed.snapshot.index);
+        match batch.entries.first() {
+            Some(first) if first.index <= last => self.runs.replace(&mut log, self.cache.latest(), batch.entries)?,
+            _ => self.runs.append(&mut log, batch.entries.iter())?,
+        }
         if let (Some(compaction), Some(position)) = (&batch.compaction, compacted) {
             write_snapshot(transaction, &compaction.snapshot)?;
             put(state, name::TRUNCATED, &position)?;
-            let last = batch.entries.last().map_or(before.index + held.len() as u64, |entry| entry.index);
-            self.runs.mark_obsolete(position.index, last);
+            self.runs.mark_obsolete(position.index, batch.entries.last().map_or(last, |entry| entry.index));
         }
         self.runs.delete_obsolete(&mut log)?;
         batch.hard_state.iter().try_for_each(|hard_state| put(state, name::HARD_STATE, hard_state))?;
@@ -198,19 +197,15 @@ impl Store {
         if let Some(placed) = batch.install {
             self.truncated = LogPosition::of(&placed.snapshot);
             self.conf_state = placed.snapshot.conf_state.clone();
-            self.entries.clear();
-            self.entry_bytes = 0;
+            self.cache = LogCache::default();
             self.replace_snapshot(placed);
         }
         if let Some(first) = batch.entries.first() {
-            let remaining = (first.index - self.first()) as usize;
-            self.entry_bytes -= self.entries.drain(remaining..).map(|entry| size(&entry)).sum::<u64>();
-            self.entry_bytes += batch.entries.iter().map(size).sum::<u64>();
-            self.entries.extend(batch.entries.iter().cloned());
+            self.cache.remove_from((first.index - self.first()) as usize);
+            batch.entries.iter().for_each(|entry| self.cache.push(entry.clone()));
         }
         if let (Some(compaction), Some(position)) = (batch.compaction, compacted) {
-            let dropped = (position.index - self.truncated.index) as usize;
-            self.entry_bytes -= self.entries.drain(..dropped).map(|entry| size(&entry)).sum::<u64>();
+            self.cache.remove_before((position.index - self.truncated.index) as usize);
             self.truncated = position;
             self.replace_snapshot(compaction.snapshot);
         }

@@ -346,7 +346,7 @@ impl Cluster {
     }
 
     pub fn propose(&mut self, at: ReplicaId, number: u64, payload: &str) {
-        self.up.get_mut(&at).unwrap().driver.propose(number, payload.into()).unwrap();
+        self.up.get_mut(&at).unwrap().driver.propose(number, payload.as_bytes()).unwrap();
     }
 
     /// Requests a read index. The number must be new on that replica.

@@ -274,7 +274,7 @@ fn a_leader_that_was_cut_off_gives_way_and_its_proposals_are_replaced() {
 fn a_proposal_is_refused_with_what_the_caller_needs_to_know() {
     let mut cluster = Cluster::new(3, None);
     let propose =
-        |cluster: &mut Cluster, n, bytes| cluster.up.get_mut(&id(n)).unwrap().driver.propose(0, vec![b'x'; bytes]);
+        |cluster: &mut Cluster, n, bytes| cluster.up.get_mut(&id(n)).unwrap().driver.propose(0, &vec![b'x'; bytes]);
     assert_eq!(propose(&mut cluster, 2, 1), Err(AppendError::NotLeader { leader: None }));
     let leader = cluster.elect();
     assert_eq!(propose(&mut cluster, 2, 1), Err(AppendError::NotLeader { leader: Some(leader) }));
@@ -359,7 +359,7 @@ fn chaos(seed: u64, ticks: usize) -> Vec<String> {
                 if let Some(leader) = cluster.leader() {
                     proposed += 1;
                     let payload = format!("p{proposed}");
-                    let _ = cluster.up.get_mut(&leader).unwrap().driver.propose(proposed, payload.into());
+                    let _ = cluster.up.get_mut(&leader).unwrap().driver.propose(proposed, payload.as_bytes());
                 }
             }
             9 if cluster.up.contains_key(&victim) => {

@@ -91,7 +91,7 @@ fn a_replica_that_lost_what_it_confirmed_asks_the_others_for_it() {
 fn a_step_that_is_dropped_and_a_disk_that_fails_stop_the_driver() {
     let mut cluster = cluster();
     let driver = &mut cluster.up.get_mut(&id(1)).unwrap().driver;
-    driver.propose(1, b"x".to_vec()).unwrap();
+    driver.propose(1, b"x").unwrap();
     drop(driver.begin().unwrap().unwrap());
     assert!(matches!(driver.begin(), Err(DriverError::Stopped)));
     let disk = cluster.disk(id(2)).clone();

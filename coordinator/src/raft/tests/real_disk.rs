@@ -15,7 +15,7 @@ fn rounds(per_step: usize, rounds: usize) {
     while driver.ready().unwrap().is_some() {}
     for round in 0..rounds {
         for number in 0..per_step {
-            driver.propose(number as u64, vec![b'x'; PAYLOAD_BYTES]).unwrap();
+            driver.propose(number as u64, &vec![b'x'; PAYLOAD_BYTES]).unwrap();
         }
         let mut committed = 0;
         while let Some(ready) = driver.ready().unwrap() {

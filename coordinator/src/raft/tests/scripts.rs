@@ -31,7 +31,7 @@ impl Script {
             "settle" => cluster.settle(),
             "propose" => {
                 self.next += 1;
-                match cluster.up.get_mut(&id(number(1))).unwrap().driver.propose(self.next, words[2].into()) {
+                match cluster.up.get_mut(&id(number(1))).unwrap().driver.propose(self.next, words[2].as_bytes()) {
                     Ok(()) => {}
                     Err(error) => cluster.event_log.push(error.to_string()),
                 }

@@ -1,4 +1,4 @@
-//! The store behaves like a vector, through truncation, compaction, snapshots and reopening.
+//! The store behaves like a vector, through truncation, eviction, compaction, snapshots and reopening.
 
 use ::raft::{GetEntriesContext, Storage};
 use proptest::prelude::*;
@@ -76,7 +76,7 @@ fn moves() -> impl Strategy<Value = Vec<Move>> {
     proptest::collection::vec(one, 1..25)
 }
 
-fn play(moves: Vec<Move>, wal_bytes: Option<u64>) {
+fn play(moves: Vec<Move>, wal_bytes: Option<u64>, cached_bytes: u64) {
     let mut disk = formatted(ME);
     let mut store = Store::open(disk.clone(), ME).unwrap();
     let mut model = Model::default();
@@ -127,6 +127,7 @@ fn play(moves: Vec<Move>, wal_bytes: Option<u64>) {
         store
             .persist(Batch { chunks, install, entries: &entries, hard_state, compaction, ..Batch::default() })
             .unwrap();
+        store.begin_step(model.hard_state.commit, cached_bytes).unwrap();
         match a_move.reopen {
             Reopen::No => {}
             Reopen::Closed => {
@@ -147,8 +148,12 @@ fn play(moves: Vec<Move>, wal_bytes: Option<u64>) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
     #[test]
-    fn the_store_does_what_a_vector_does(moves in moves(), wal_bytes in proptest::option::weighted(0.7, Just(2048))) {
-        play(moves, wal_bytes);
+    fn the_store_does_what_a_vector_does(
+        moves in moves(),
+        wal_bytes in proptest::option::weighted(0.7, Just(2048)),
+        cached_bytes in prop_oneof![0..8u64, Just(u64::MAX)],
+    ) {
+        play(moves, wal_bytes, cached_bytes);
     }
 }
 
@@ -200,4 +205,36 @@ fn a_batch_that_leaves_a_hole_is_refused_and_changes_nothing() {
         assert!(store.persist(batch).is_err(), "{what}");
         assert_eq!(contents(&store), before, "{what}");
     }
+}
+
+/// Returns a store with ten runs of two entries, all of which are applied, and the entries.
+fn evicted_store() -> (Store, Vec<::raft::eraftpb::Entry>) {
+    let mut store = Store::open(formatted(ME), ME).unwrap();
+    let entries = to_raft(&(1..=20).map(|index| entry(index, 1, "aaaa")).collect::<Vec<_>>());
+    entries.chunks(2).for_each(|entries| store.persist(Batch { entries, ..Batch::default() }).unwrap());
+    store.begin_step(20, 12).unwrap();
+    (store, entries)
+}
+
+#[test]
+fn applied_entries_leave_memory_and_raft_reads_a_few_messages_of_them_in_each_step() {
+    let (mut store, entries) = evicted_store();
+    assert_eq!(store.cached_entries().map(|entry| entry.index).collect::<Vec<_>>(), [18, 19, 20]);
+    let read = |store: &Store, low, most: u64| Storage::entries(store, low, 21, most, GetEntriesContext::empty(true));
+    assert_eq!(read(&store, 2, u64::MAX).unwrap(), entries[1..]);
+    assert_eq!(read(&store, 2, 60).unwrap(), entries[1..4]);
+    assert_eq!(read(&store, 17, 0).unwrap(), entries[16..17]);
+    assert_eq!(read(&store, 17, 40).unwrap(), entries[16..18]);
+    assert_eq!(read(&store, 1, 0), Err(::raft::Error::Store(::raft::StorageError::LogTemporarilyUnavailable)));
+    assert_eq!(read(&store, 18, u64::MAX).unwrap(), entries[17..], "memory has no such limit");
+    store.begin_step(20, 12).unwrap();
+    assert_eq!(read(&store, 1, 0).unwrap(), entries[..1]);
+}
+
+#[test]
+fn a_run_that_the_disk_has_lost_fails_the_next_step() {
+    let (mut store, _) = evicted_store();
+    store.lose_run(3);
+    assert!(Storage::entries(&store, 1, 21, None, GetEntriesContext::empty(true)).is_err());
+    assert_eq!(store.begin_step(20, 12).unwrap_err().to_string(), "the run of entries from 3: entry 3 is missing");
 }

@@ -155,7 +155,7 @@ impl Planner {
     pub fn is_due(&self, state: &State, now: MonotonicMs) -> bool {
         let is_idle = self.requested_at.is_none_or(|at| now.since(at) >= IDLE_MS);
         // Without a backlog, a new workload will probably fit, and need not wait for the end of the rest.
-        let is_first = || self.last.as_ref().is_some_and(|plan| plan.waiting.is_empty()) && state.waiting().len() > 0;
+        let is_first = || self.last.as_ref().is_some_and(|plan| plan.waiting.is_empty()) && state.queue_length() > 0;
         !self.is_planning && (is_idle || (self.changed && (now >= self.rests_until || is_first())))
     }
 

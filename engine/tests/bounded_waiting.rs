@@ -89,7 +89,7 @@ impl Run {
     }
 
     fn waiting(&self) -> usize {
-        self.cluster.state.waiting().len()
+        self.cluster.state.queue_length()
     }
 
     /// Submits small workloads until this one starts. Returns after how many seconds it did.

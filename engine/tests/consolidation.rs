@@ -143,7 +143,7 @@ proptest! {
         // By now their nodes are free, and the delay after a preemption is over.
         world.plan(5_000);
         world.plan(60_000);
-        prop_assert_eq!(world.0.state.waiting().len(), 0, "a moved workload waits");
+        prop_assert_eq!(world.0.state.queue_length(), 0, "a moved workload waits");
         prop_assert_eq!(world.phase("gang"), Phase::Bound);
     }
 

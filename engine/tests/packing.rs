@@ -221,7 +221,7 @@ proptest! {
         }
         let first = plan(&state, &fleet.capacity, UnixMs(0), 100);
         check_bindings(&first.bindings, &state, &fleet)?;
-        prop_assert_eq!(first.bindings.len() + first.waiting.len(), state.waiting().len());
+        prop_assert_eq!(first.bindings.len() + first.waiting.len(), state.queue_length());
         prop_assert_eq!(&plan(&state, &fleet.capacity, UnixMs(0), 100), &first);
     }
 

@@ -82,7 +82,7 @@ impl QueuePage {
         let page: Vec<(QueueKey, &Workload)> = line.by_ref().take(PAGE_SIZE).collect();
         let next = page.last().map(|(place, _)| *place).filter(|_| line.next().is_some());
         let (count, before) = match tenant {
-            None => (state.waiting().len(), start.and_then(|place| state.ahead(place).nth(PAGE_SIZE))),
+            None => (state.queue_length(), start.and_then(|place| state.ahead(place).nth(PAGE_SIZE))),
             Some(_) => {
                 let own: Vec<QueueKey> = visible(None).map(|(place, _)| place).collect();
                 (own.len(), own.into_iter().rev().filter(|place| Some(*place) <= start).nth(PAGE_SIZE))

@@ -165,7 +165,7 @@ mod tests {
         let now = Now { mono: MonotonicMs(0), unix: UnixMs(0) };
         replica.flush(now).unwrap();
         let state = replica.state();
-        assert_eq!((state.count(None), state.waiting().len()), (6_000, 600));
+        assert_eq!((state.count(None), state.queue_length()), (6_000, 600));
         assert!(state.archive.all().len() > 3_000);
     }
 }

@@ -100,7 +100,7 @@ impl Projection {
         let mut started = vec![];
         while self.has_time() {
             self.plans += 1;
-            self.work += self.state.waiting().len();
+            self.work += self.state.queue_length();
             let before = (&self.memory, &mut self.cache);
             let plan = plan_again(&self.state, &self.capacity, before, self.now, PlanLimits::of(MAX_BINDINGS));
             self.memory = plan.memory;
@@ -152,7 +152,7 @@ impl Projection {
         let allowed_again = failed.filter_map(|w| w.avoids(self.now).next_end()).min();
         let reclaimed = [self.memory.next_reclaim(self.now), self.settles_at.take()].into_iter().flatten();
         let reclaimed = reclaimed.filter(|at| *at > self.now && self.may_reclaim()).min();
-        let consolidated = self.memory.next_consolidation(self.now).filter(|_| self.state.waiting().next().is_some());
+        let consolidated = self.memory.next_consolidation(self.now).filter(|_| self.state.queue_length() > 0);
         let next = [end, stopped, retried, allowed_again, reclaimed, consolidated].into_iter().flatten().min()?;
         self.now = self.now.max(next);
         let mut ended = self.complete_stops();
@@ -192,7 +192,7 @@ impl Projection {
     /// Returns whether workloads can be preempted at all, and somebody waits.
     fn may_reclaim(&self) -> bool {
         let is_possible = !self.state.pools.is_unconfigured() || !self.state.indices.elastic.is_empty();
-        is_possible && self.state.waiting().next().is_some()
+        is_possible && self.state.queue_length() > 0
     }
 
     /// Returns how many live attempts have no expected end.

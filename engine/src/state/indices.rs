@@ -83,8 +83,6 @@ impl FromStr for QueueKey {
 /// Indices of the workloads.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Indices {
-    /// Queued workloads, in the order of the queue.
-    pub(crate) queue: OrdMap<QueueKey, WorkloadKey>,
     /// The equivalence classes of queued workloads.
     pub(crate) equivalence_classes: EquivalenceClasses,
     /// Workloads with a live attempt, by its cluster and the number of its launch.
@@ -179,7 +177,6 @@ impl Indices {
             *self.queued_by.entry(submitter.account.clone()).or_default() += 1;
         }
         if workload.phase == Phase::Queued {
-            self.queue.insert(QueueKey::of(workload), workload.key.clone());
             let queue = &mut self.usage.entry(workload.pool.clone()).or_default().queue;
             queue.insert(QueueKey::of(workload), self.equivalence_classes.insert(workload));
             if let Some(until) = workload.not_before {
@@ -222,7 +219,6 @@ impl Indices {
         }
         self.decrement_phase(workload.phase);
         if workload.phase == Phase::Queued {
-            self.queue.remove(&QueueKey::of(workload));
             let queue = self.usage.get_mut(&workload.pool).map(|usage| &mut usage.queue);
             if let Some(entry) = queue.and_then(|queue| queue.remove(&QueueKey::of(workload))) {
                 self.equivalence_classes.remove(&entry, QueueKey::of(workload));
@@ -363,11 +359,6 @@ impl State {
     /// Returns what all workloads request, archived or not.
     pub(crate) fn mix(&self) -> &DemandMix {
         &self.indices.mix
-    }
-
-    /// Returns the queued workloads, in the order of the queue.
-    pub fn waiting(&self) -> impl ExactSizeIterator<Item = &WorkloadKey> {
-        self.indices.queue.values()
     }
 
     /// Returns the ended workloads whose record has expired, the longest overdue first.

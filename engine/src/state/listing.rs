@@ -7,11 +7,12 @@ use std::ops::Bound::{self, Excluded, Included, Unbounded};
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use itertools::Itertools;
 use protocol::ids::{ClusterName, LogIndex, Namespace, Uid, WorkloadKey, WorkloadName};
 use protocol::workload::WorkloadSpec;
 use record::{Record, Writer};
 
-use super::{Archived, QueueKey, State, Workload};
+use super::{Archived, QueueEntry, QueueKey, State, Workload};
 use crate::lifecycle::Phase;
 
 /// Returns the encoded size of a specification, in bytes.
@@ -196,17 +197,33 @@ impl State {
         Box::new(keys.filter_map(|key| self.find(&key)))
     }
 
+    /// Returns the number of queued workloads.
+    pub fn queue_length(&self) -> usize {
+        self.indices.phases.get(&Phase::Queued).map_or(0, |count| *count as usize)
+    }
+
+    /// Returns the queued workloads, in the order of the queue.
+    pub fn waiting(&self) -> impl Iterator<Item = &WorkloadKey> {
+        self.queue_from(Unbounded).map(|(_, entry)| &entry.key)
+    }
+
     /// Returns the queued workloads behind a position, in the order of the queue. `None` stands for
     /// the beginning of the queue.
     pub fn behind(&self, position: Option<QueueKey>) -> impl Iterator<Item = (QueueKey, &Workload)> {
-        let start = position.map_or(Unbounded, Excluded);
-        let queue = self.indices.queue.range((start, Unbounded));
-        queue.filter_map(|(position, key)| Some((*position, self.workload(key)?)))
+        let queue = self.queue_from(position.map_or(Unbounded, Excluded));
+        queue.filter_map(|(position, entry)| Some((*position, self.workload(&entry.key)?)))
+    }
+
+    /// Merges the queues of all pools.
+    fn queue_from(&self, start: Bound<QueueKey>) -> impl Iterator<Item = (&QueueKey, &QueueEntry)> {
+        let queues = self.indices.usage.values().map(move |usage| usage.queue.range((start, Unbounded)));
+        queues.kmerge_by(|one, other| one.0 < other.0)
     }
 
     /// Returns the occupied positions up to this one, nearest first.
     pub fn ahead(&self, position: QueueKey) -> impl Iterator<Item = QueueKey> {
-        self.indices.queue.range(..=position).rev().map(|(position, _)| *position)
+        let queues = self.indices.usage.values().map(move |usage| usage.queue.range(..=position).rev());
+        queues.kmerge_by(|one, other| one.0 > other.0).map(|(position, _)| *position)
     }
 
     /// Returns the workloads that have a live attempt, by cluster.

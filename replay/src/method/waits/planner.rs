@@ -93,7 +93,7 @@ pub(super) fn run(trace: &Trace, terms: Terms, mut tick: impl FnMut(u64)) -> Res
         run.plan()?;
         // Some decisions need time to pass: capacity must have been lent for a while before it is
         // taken back. So another plan is made later, even if nothing else happens.
-        if changed && run.state.waiting().len() > 0 {
+        if changed && run.state.queue_length() > 0 {
             let again = now + RECLAIM_AFTER_MS + 1;
             run.events.push(Reverse((again, FutureEvent::PlanAgain)));
         }

@@ -5,7 +5,6 @@
 //! needs no lock, but the closure must be short.
 
 use std::collections::BTreeMap;
-use std::mem::take;
 use std::sync::Arc;
 
 use engine::Level;
@@ -173,10 +172,21 @@ pub struct DeletedWorkload {
 }
 
 impl Change {
-    /// Takes the changes out of the results of a command. `None` if it changed nothing.
-    pub fn take(index: LogIndex, applied: &mut Applied, gone: Vec<DeletedWorkload>) -> Option<Self> {
-        let changed = take(&mut applied.changed);
-        (!changed.is_empty()).then_some(Self { index, changed, gone })
+    /// Begins the change of a log entry.
+    pub fn at(index: LogIndex) -> Self {
+        Self { index, changed: ChangedKeys::default(), gone: vec![] }
+    }
+
+    /// Takes the changes out of the results of one of the entry's commands.
+    pub fn add(&mut self, applied: &mut Applied, gone: Vec<DeletedWorkload>) {
+        self.changed.append(&mut applied.changed);
+        self.gone.extend(gone);
+    }
+
+    /// Ends the change. `None` if the entry changed nothing.
+    pub fn finish(mut self) -> Option<Self> {
+        self.changed.sort();
+        (!self.changed.is_empty()).then_some(self)
     }
 }
 

@@ -21,6 +21,7 @@
 //! | | | access bindings, tokens, and the users of commands and workloads |
 //! | | | labels and other metadata of clients; changes of workloads |
 //! | 5 | 0.2.0 | compact scores in decisions; a write-ahead log in each replica's store |
+//! | 6 | 0.2.0 | log entries with several bindings and reports |
 
 use std::fmt;
 
@@ -36,7 +37,7 @@ impl Level {
     /// The first level.
     pub const FIRST: Self = Self(1);
     /// The highest level that this release supports.
-    pub const LATEST: Self = Self(5);
+    pub const LATEST: Self = Self(6);
 }
 
 impl Default for Level {

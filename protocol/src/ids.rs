@@ -196,6 +196,13 @@ number!(
     /// processes.
     MonotonicMs(u64));
 
+impl CommandNumber {
+    /// Returns the number of the following command.
+    pub fn next(self) -> Self {
+        Self(self.0 + 1)
+    }
+}
+
 /// The latest time that RFC 3339 can represent: 9999-12-31T23:59:59.999Z.
 const LAST_MS: u64 = 253_402_300_799_999;
 

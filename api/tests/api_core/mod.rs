@@ -172,7 +172,9 @@ async fn serve(
         let index = LogIndex(state.applied.0 + 1);
         let mut applied = state.apply(index, command, now());
         let gone = store_archived(&mut applied, |kept, dropped| store.archive(kept, dropped)).unwrap();
-        if let Some(change) = Change::take(index, &mut applied, gone) {
+        let mut change = Change::at(index);
+        change.add(&mut applied, gone);
+        if let Some(change) = change.finish() {
             changes.send([change].into());
         }
         applied.outcome

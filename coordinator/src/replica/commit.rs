@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use engine::commands::{ChangedKeys, Command};
+use engine::commands::{ChangedKeys, Command, Outcome, Refusal};
 use engine::state::State;
 use protocol::codec::{decode_record, encode_record};
-use protocol::ids::{LogIndex, ReplicaId, Term};
+use protocol::ids::{LogIndex, ReplicaId, Term, UnixMs};
 
 use super::archive::{deleted_between, store_archived};
 use super::fleet_events::{FleetEvent, StateBefore};
@@ -50,10 +50,7 @@ impl Replica {
             self.proposal_dropped(number);
         }
         for committed in ready.committed {
-            if let Some(number) = committed.own {
-                self.proposal_committed(number);
-            }
-            self.apply(now, committed)?;
+            self.apply(now, &committed)?;
         }
         self.status.committed = self.status.applied.max(LogIndex(self.driver.commit_index()));
         for (id, index) in ready.reads {
@@ -121,60 +118,83 @@ impl Replica {
         self.planner.forget();
     }
 
-    fn apply(&mut self, now: Now, committed: Committed) -> Result<(), Fatal> {
+    fn apply(&mut self, now: Now, committed: &Committed) -> Result<(), Fatal> {
         let index = LogIndex(committed.index);
         if committed.payload.is_empty() {
             self.state.applied = index;
             self.status.applied = index;
             return Ok(());
         }
-        let entry: LoggedCommand =
-            decode_record(&committed.payload).map_err(|e| Fatal::Unreadable { index, cause: e.to_string() })?;
-        if let Command::RaiseLevel { to } = entry.command.action() {
+        let decode =
+            || decode_record(&committed.payload).map_err(|e| Fatal::Unreadable { index, cause: e.to_string() });
+        let own = committed.own.and_then(|number| self.proposal_committed(number));
+        debug_assert!(own.is_none() || own == decode().ok(), "all replicas apply the same commands");
+        let entry: LoggedCommand = own.map_or_else(decode, Ok)?;
+        let mut change = Change::at(index);
+        for command in entry.commands() {
+            let outcome = self.apply_command(now, command, entry.at, &mut change)?;
+            self.answer(entry.id, outcome.map_err(Into::into));
+        }
+        self.extra_commands += entry.more.len() as u64;
+        self.changes.extend(change.finish());
+        Ok(())
+    }
+
+    /// Applies a command that was proposed at time `at`, and adds its changes to those of its entry.
+    fn apply_command(
+        &mut self,
+        now: Now,
+        command: &Command,
+        at: UnixMs,
+        change: &mut Change,
+    ) -> Result<Result<Outcome, Refusal>, Fatal> {
+        let (index, action) = (change.index, command.action());
+        if let Command::RaiseLevel { to } = action {
             self.settings.release.check(*to)?;
         }
         let reports_events = self.leading_term.is_some() && self.event_listener.is_some();
-        let before = reports_events.then(|| StateBefore::of(&self.state, entry.command.action()));
-        let mut applied = self.state.apply(index, &entry.command, entry.at);
+        let before = reports_events.then(|| StateBefore::of(&self.state, action));
+        let mut applied = match self.leading_term {
+            Some(_) => self.state.apply(index, command, at),
+            None => self.state.apply_without_effects(index, command, at),
+        };
         if let Some(before) = before {
-            self.report_events(before.events(entry.command.action(), &self.state, &applied));
+            self.report_events(before.events(action, &self.state, &applied));
         }
         let gone = store_archived(&mut applied, |kept, dropped| self.driver.archive(kept, dropped))?;
-        let change = Change::take(index, &mut applied, gone);
+        change.add(&mut applied, gone);
         self.status.applied = index;
-        if let Some(planned) = planned(&entry.command) {
+        if let Some(planned) = planned(command) {
             self.planned.remove(&planned);
         }
-        if let Command::BeginTerm { term } = &entry.command {
+        if let Command::BeginTerm { term } = command {
             self.term_begun(*term);
-        }
-        if let Command::BeginTerm { term } = &entry.command
-            && self.status.leads()
-            && *term == self.status.term
-            && applied.outcome.is_ok()
-        {
-            self.leading_term = Some(*term);
-            self.report_events([FleetEvent::LeaderChanged { leader: self.settings.id, term: *term }]);
-            self.planner.continue_with(&self.state.memory, now.unix);
-            let actions = self.sessions.begin_term(*term, now.mono);
-            self.carry_out(now, actions);
+            if self.status.leads() && *term == self.status.term && applied.outcome.is_ok() {
+                self.begin_leading(now, *term);
+            }
         }
         self.planner.state_changed();
-        if applied.outcome.is_err() && matches!(entry.command, Command::Join { .. }) {
+        if applied.outcome.is_err() && matches!(command, Command::Join { .. }) {
             // The cluster was removed in the meantime, so its agent is rejected.
-            self.sessions.proposal_lost(&entry.command);
+            self.sessions.proposal_lost(command);
         }
-        let actions = self.sessions.committed(now.mono, entry.command.action(), applied.effects);
+        let actions = self.sessions.committed(now.mono, action, applied.effects);
         self.carry_out(now, actions);
-        if matches!(entry.command.action(), Command::RemoveCluster { .. }) {
+        if matches!(action, Command::RemoveCluster { .. }) {
             // This can't wait for the next tick: if the cluster is readmitted before that, its
             // agent would keep a session in which it never joins.
             let actions = self.sessions.reject_removed(&self.state);
             self.carry_out(now, actions);
         }
-        self.answer(entry.id, applied.outcome.map_err(Into::into));
-        self.changes.extend(change);
-        Ok(())
+        Ok(applied.outcome)
+    }
+
+    fn begin_leading(&mut self, now: Now, term: Term) {
+        self.leading_term = Some(term);
+        self.report_events([FleetEvent::LeaderChanged { leader: self.settings.id, term }]);
+        self.planner.continue_with(&self.state.memory, now.unix);
+        let actions = self.sessions.begin_term(term, now.mono);
+        self.carry_out(now, actions);
     }
 
     /// Returns a hash of the replicated state, to compare replicas at the same index.

@@ -6,6 +6,7 @@
 //! process (`run`) and the simulation run the same code.
 
 mod archive;
+mod batches;
 mod clock;
 mod commit;
 mod fleet_events;
@@ -46,7 +47,7 @@ pub use fleet_events::FleetEvent;
 pub use limits::StorageLimits;
 pub use peer::PeerFrame;
 pub(crate) use proposals::check_entry;
-pub use proposals::{PendingProposals, ProposalId, command_of};
+pub use proposals::{PendingProposals, ProposalId, commands_of};
 use reads::PendingReads;
 pub use snapshot::{Encoded, Encoding};
 pub(crate) use snapshot::{renew_snapshot, snapshot_of};
@@ -122,7 +123,7 @@ pub struct Settings {
     pub id: ReplicaId,
     /// A random number that distinguishes this run of the process from all others.
     pub boot: u64,
-    /// The number of applied entries after which a snapshot is taken and the log is compacted.
+    /// The number of applied commands after which a snapshot is taken and the log is compacted.
     pub snapshot_every: u64,
     /// The number of entries that stay in the log behind a snapshot, for followers that are
     /// slightly behind.
@@ -131,6 +132,8 @@ pub struct Settings {
     pub chunk_bytes: usize,
     /// The size of a new write-ahead log, in bytes.
     pub wal_bytes: u64,
+    /// The number of waiting bindings and reports from which on they share an entry of the log.
+    pub min_batch: usize,
     /// The duration of a cluster's lease, in ms.
     pub lease_ms: u64,
     /// Fences pass this many times faster than specifications say. It is 1 except in simulations,
@@ -156,6 +159,7 @@ impl Settings {
             boot,
             snapshot_every: 20_000,
             keep_entries: 5_000,
+            min_batch: 8,
             lease_ms: LEASE_MS,
             fence_speed: 1,
             patience_ms: 2_000,
@@ -276,6 +280,8 @@ pub struct Replica {
     fleet: Fleet,
     planner: Planner,
     proposals: PendingProposals,
+    /// Bindings and reports that wait to share an entry.
+    batch: Vec<Command>,
     reads: PendingReads,
     /// The term in which this replica leads. Set once its `BeginTerm` command is applied.
     leading_term: Option<Term>,
@@ -294,6 +300,8 @@ pub struct Replica {
     /// The tick at which each of the other replicas last announced its release.
     announced_at: BTreeMap<ReplicaId, u64>,
     last_snapshot: LogIndex,
+    /// By how many the commands since the last snapshot exceed their entries.
+    extra_commands: u64,
     /// The tick at which this process began its last snapshot.
     snapshot_at: Option<u64>,
     /// The tick at which the last chunk of a snapshot was written.
@@ -347,6 +355,7 @@ impl Replica {
             sessions,
             fleet: Fleet::default(),
             planner,
+            batch: Vec::new(),
             reads: PendingReads::default(),
             leading_term: None,
             proposed_term: None,
@@ -358,6 +367,7 @@ impl Replica {
             told: Confirmation::default(),
             announced_at: BTreeMap::new(),
             last_snapshot,
+            extra_commands: 0,
             snapshot_at: None,
             encoding: None,
             chunk_at: 0,
@@ -426,6 +436,7 @@ impl Replica {
         send: &mut dyn FnMut(ReplicaId, PeerFrame),
     ) -> Result<Vec<Output>, Fatal> {
         let now = self.with_log_time(now);
+        self.propose_batch(now);
         while self.ready(now, send)? {}
         // Releases before this level can't read a WAL, and a downgrade to them is possible until it is in force.
         if self.state.level >= Level(5) {
@@ -459,9 +470,7 @@ impl Replica {
             match action {
                 SessionAction::Send(session, message) => self.outputs.push(Output::Agent(session, message)),
                 SessionAction::Close(session, reason) => self.outputs.push(Output::CloseAgent(session, reason)),
-                SessionAction::Propose(command) => {
-                    self.propose_own(now, command);
-                }
+                SessionAction::Propose(command) => self.propose_in_batch(now, command),
                 SessionAction::Confirm(token) => self.confirm_lease(now, token),
                 SessionAction::Capacity(cluster, session, frame) => {
                     match self.fleet.intake(&cluster, session.0, frame, now.mono) {
@@ -496,7 +505,7 @@ impl Replica {
     fn propose_plan(&mut self, now: Now, plan: FinishedPlan) {
         for command in self.planner.take(plan, &self.state, now.mono) {
             self.planned.extend(planned(&command));
-            self.propose_own(now, command);
+            self.propose_in_batch(now, command);
         }
     }
 

@@ -31,6 +31,23 @@ pub(super) struct LoggedCommand {
     pub id: ProposalId,
     pub at: UnixMs,
     pub command: Command,
+    /// Further commands of the leader itself (`batches`).
+    #[n(3, default, critical, level = 6)]
+    pub more: Vec<Command>,
+}
+
+impl LoggedCommand {
+    fn single(id: ProposalId, at: UnixMs, command: Command) -> Self {
+        Self { id, at, command, more: vec![] }
+    }
+
+    pub fn commands(&self) -> impl Iterator<Item = &Command> {
+        std::iter::once(&self.command).chain(&self.more)
+    }
+
+    fn into_commands(self) -> Vec<Command> {
+        std::iter::once(self.command).chain(self.more).collect()
+    }
 }
 
 protocol::stored! {
@@ -54,11 +71,12 @@ pub(crate) fn check_entry(payload: &[u8]) -> Result<(), CodecError> {
     protocol::codec::decode_record::<LoggedCommand>(payload).map(drop)
 }
 
-/// Returns the command of a log entry's payload and the time of its proposal, for checks in tests.
-/// `None` if the payload is something else.
-pub fn command_of(payload: &[u8]) -> Option<(Command, UnixMs)> {
+/// Returns the commands of a log entry's payload and the time of their proposal. `None` if the payload is something
+/// else.
+pub fn commands_of(payload: &[u8]) -> Option<(Vec<Command>, UnixMs)> {
     let entry: LoggedCommand = protocol::codec::decode_record(payload).ok()?;
-    Some((entry.command, entry.at))
+    let at = entry.at;
+    Some((entry.into_commands(), at))
 }
 
 #[derive(Debug)]
@@ -110,8 +128,8 @@ pub struct PendingProposals {
 enum ProposalOrigin {
     /// The client of the replica in this ID.
     Client(ProposalId),
-    /// The leader itself, which proposes the command again.
-    Own(Command),
+    /// The leader itself, which proposes the commands again.
+    Own(Box<LoggedCommand>),
 }
 
 /// How many times longer a client waits for the result of a command than for a leader.
@@ -190,23 +208,34 @@ impl Replica {
     /// Proposes a command of the leader itself (sessions, planner). If it is lost, its source
     /// proposes it again. Returns false if it is lost already.
     pub(super) fn propose_own(&mut self, now: Now, command: Command) -> bool {
-        let id = self.proposals.id();
-        let entry = LoggedCommand { id, at: now.unix, command };
-        let (appended, command) = (self.append(now, &entry), entry.command);
-        match appended {
+        self.propose_batch(now);
+        let entry = LoggedCommand::single(self.proposals.id(), now.unix, command);
+        match self.append(now, &entry) {
             Ok(number) => {
-                self.proposals.accepted.push_back((number, ProposalOrigin::Own(command)));
+                self.proposals.accepted.push_back((number, ProposalOrigin::Own(Box::new(entry))));
                 true
             }
             Err(error @ ProposeError::TooLarge { .. }) => {
-                self.own_too_large(now, &command, &error);
+                self.own_too_large(now, &entry.command, &error);
                 false
             }
             Err(_) => {
-                self.own_proposal_lost(&command);
+                self.own_proposal_lost(&entry.command);
                 false
             }
         }
+    }
+
+    /// Appends commands of the leader itself as one entry. Returns them if that fails.
+    pub(super) fn append_batch(&mut self, now: Now, mut commands: Vec<Command>) -> Result<(), Vec<Command>> {
+        if commands.is_empty() {
+            return Ok(());
+        }
+        let entry =
+            LoggedCommand { id: self.proposals.id(), at: now.unix, command: commands.remove(0), more: commands };
+        let Ok(number) = self.append(now, &entry) else { return Err(entry.into_commands()) };
+        self.proposals.accepted.push_back((number, ProposalOrigin::Own(Box::new(entry))));
+        Ok(())
     }
 
     pub(super) fn own_proposal_lost(&mut self, command: &Command) {
@@ -221,14 +250,15 @@ impl Replica {
 
     /// Appends a client's command to this leader's log. The client may be another replica's.
     pub(super) fn append_for(&mut self, now: Now, id: ProposalId, command: Command) -> Result<(), ProposeError> {
-        let number = self.append(now, &LoggedCommand { id, at: now.unix, command })?;
+        self.propose_batch(now);
+        let number = self.append(now, &LoggedCommand::single(id, now.unix, command))?;
         self.proposals.accepted.push_back((number, ProposalOrigin::Client(id)));
         Ok(())
     }
 
     fn append(&mut self, now: Now, entry: &LoggedCommand) -> Result<u64, ProposeError> {
         let (bytes, level) = encoded(entry)?;
-        self.check_size(&entry.command, bytes.len())?;
+        entry.commands().try_for_each(|command| self.check_size(command, bytes.len()))?;
         self.check(&entry.command, level)?;
         #[cfg(feature = "planted")]
         if super::planted::log_is_full(&entry.command) {
@@ -266,15 +296,19 @@ impl Replica {
         }
     }
 
-    /// Forgets a committed proposal: it can no longer be dropped.
-    pub(super) fn proposal_committed(&mut self, number: u64) {
-        self.proposals.take_accepted(number);
+    /// Forgets a committed proposal: it can no longer be dropped. Returns its entry if it is a batch,
+    /// which then need not be decoded.
+    pub(super) fn proposal_committed(&mut self, number: u64) -> Option<LoggedCommand> {
+        match self.proposals.take_accepted(number)? {
+            ProposalOrigin::Own(entry) if !entry.more.is_empty() => Some(*entry),
+            _ => None,
+        }
     }
 
     /// Handles a proposal that Raft accepted and then dropped. It certainly had no effect.
     pub(super) fn proposal_dropped(&mut self, number: u64) {
         match self.proposals.take_accepted(number) {
-            Some(ProposalOrigin::Own(command)) => self.own_proposal_lost(&command),
+            Some(ProposalOrigin::Own(entry)) => entry.commands().for_each(|command| self.own_proposal_lost(command)),
             Some(ProposalOrigin::Client(id)) if id.replica == self.settings.id => {
                 self.answer(id, Err(ProposeError::Overloaded))
             }

@@ -6,7 +6,7 @@ use engine::Level;
 use engine::commands::{Command, Refusal};
 use protocol::ids::{ReplicaId, Term};
 
-use super::{Fatal, Output, PeerFrame, Replica, command_of};
+use super::{Fatal, Output, PeerFrame, Replica, commands_of};
 use crate::handle::{Release, ReplicaStatus};
 use crate::raft::wire::RaftEntry;
 
@@ -64,9 +64,12 @@ impl Replica {
     /// Returns true if no term has ever begun. After a start without a snapshot, a replica may lead before it
     /// has applied its log.
     fn is_new_federation(&self) -> bool {
-        let begins_term = |entry: &RaftEntry| matches!(command_of(&entry.data), Some((Command::BeginTerm { .. }, _)));
-        self.state.term == Term(0)
-            && !self.driver.store().log(self.state.applied.0 + 1, u64::MAX).iter().any(begins_term)
+        let begins_term = |entry: RaftEntry| {
+            commands_of(&entry.data).is_some_and(|(commands, _)| matches!(commands[..], [Command::BeginTerm { .. }]))
+        };
+        let mut unapplied =
+            self.driver.store().cached_entries().skip_while(|entry| entry.index <= self.state.applied.0);
+        self.state.term == Term(0) && !unapplied.any(begins_term)
     }
 
     /// Rejects a command that some replica does not support.

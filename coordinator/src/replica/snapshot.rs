@@ -143,7 +143,7 @@ impl Replica {
             }
         } else if self.encoding.is_none() && self.snapshot_is_due() {
             self.encoding = Some(self.state.applied);
-            self.snapshot_at = Some(self.ticks);
+            (self.snapshot_at, self.extra_commands) = (Some(self.ticks), 0);
             let (chunk_bytes, earlier_bytes) = (self.settings.chunk_bytes, self.snapshot_bytes as usize);
             let encoding = Encoding { state: self.state.clone(), chunk_bytes, earlier_bytes };
             self.outputs.push(Output::Encode(Box::new(encoding)));
@@ -177,7 +177,8 @@ impl Replica {
         if entries > 0 && protocol::planted::takes("early snapshot", 200) {
             return true;
         }
-        is_worth_it && entries > 0 && (entries >= self.settings.snapshot_every || log >= LARGE_LOG)
+        let commands = entries + self.extra_commands;
+        is_worth_it && entries > 0 && (commands >= self.settings.snapshot_every || log >= LARGE_LOG)
     }
 }
 

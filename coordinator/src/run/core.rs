@@ -148,11 +148,11 @@ impl Core {
                 self.replica.handle(now, result)?;
             }
             // The last batch is answered first, so that its clients go on while the disk syncs the next.
-            if !self.held.is_empty() && !self.replica.is_replicating() && !self.replica.driver().has_proposals() {
+            if !self.held.is_empty() && !self.replica.is_replicating() && !self.replica.has_proposals() {
                 self.flush(now)?;
             }
             // If the leader has entries of its own to write, holding commands back saves no sync.
-            if !self.replica.is_replicating() || self.replica.driver().has_proposals() {
+            if !self.replica.is_replicating() || self.replica.has_proposals() {
                 for (command, reply) in std::mem::take(&mut self.held) {
                     self.propose(now, command, reply)?;
                 }

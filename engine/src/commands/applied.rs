@@ -43,6 +43,24 @@ pub struct ChangedKeys {
 }
 
 impl ChangedKeys {
+    /// Moves the names of another command here. [`Self::sort`] must follow.
+    pub fn append(&mut self, other: &mut Self) {
+        self.workloads.extend(std::mem::take(&mut other.workloads));
+        if !other.is_empty() {
+            self.clusters.append(&mut other.clusters);
+            self.pools.append(&mut other.pools);
+            self.owners.append(&mut other.owners);
+            self.data.append(&mut other.data);
+            self.bindings |= other.bindings;
+        }
+    }
+
+    /// Sorts the workloads, and removes duplicates.
+    pub fn sort(&mut self) {
+        self.workloads.sort_unstable();
+        self.workloads.dedup();
+    }
+
     /// Returns true if nothing changed.
     pub fn is_empty(&self) -> bool {
         self.workloads.is_empty() && self.clusters.is_empty() && !self.has_configuration()

@@ -7,7 +7,7 @@ use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
 use protocol::control::{GroupPlacement, NodeShare};
-use protocol::ids::{ClusterName, CommandNumber, UnixMs};
+use protocol::ids::{ClusterName, UnixMs};
 use protocol::pool::PoolSpec;
 use protocol::workload::{GroupNeed, Preemptible, native_kind};
 
@@ -38,17 +38,19 @@ impl CommandContext<'_> {
 
         let attempt_id = workload.attempt_id(binding.attempt);
         let (placement, decision) = (binding.placement.clone(), binding.decision.clone());
-        let held = (cluster.incarnation, CommandNumber::default());
+        let held = (cluster.incarnation, cluster.last_command.next());
         let mut attempt = Attempt::begun(binding.attempt, binding.cluster.clone(), held, placement, decision, self.now);
         attempt.max_grace_period = self.state.pools.max_grace_period(&workload.pool);
-        let order = launch_order(workload, &attempt, &self.state.contents);
+        let order = self.has_effects.then(|| launch_order(workload, &attempt, &self.state.contents));
         let launch = self.next_number(&binding.cluster).expect("the cluster was found above");
         self.change(&binding.key, |w, now| {
-            w.begin(Attempt { launch, ..attempt });
+            w.begin(attempt);
             let what = TimelineEvent::Bound { attempt: binding.attempt, cluster: binding.cluster.clone() };
             w.enter(LifecycleEvent::Bind, what, now);
         });
-        self.send(&binding.cluster, launch, order);
+        if let Some(order) = order {
+            self.send(&binding.cluster, launch, order);
+        }
         Ok(Outcome::Bound { attempt: attempt_id, launch })
     }
 }

@@ -22,6 +22,8 @@ pub(super) struct CommandContext<'a> {
     pub(super) sender: Option<super::access::CommandSender>,
     /// The metadata for the object that the command submits or sets.
     pub(super) metadata: Option<Arc<ClientMetadata>>,
+    /// False if nobody would send the messages to agents.
+    pub(super) has_effects: bool,
     effects: Vec<Effect>,
     changed: ChangedKeys,
     gone: Vec<Gone>,
@@ -29,7 +31,7 @@ pub(super) struct CommandContext<'a> {
 }
 
 impl<'a> CommandContext<'a> {
-    pub(super) fn new(state: &'a mut State, index: LogIndex) -> Self {
+    pub(super) fn new(state: &'a mut State, index: LogIndex, has_effects: bool) -> Self {
         let now = state.now;
         Self {
             state,
@@ -37,6 +39,7 @@ impl<'a> CommandContext<'a> {
             now,
             sender: None,
             metadata: None,
+            has_effects,
             effects: vec![],
             changed: ChangedKeys::default(),
             gone: vec![],
@@ -52,8 +55,7 @@ impl<'a> CommandContext<'a> {
 
     pub(super) fn finish(self, outcome: Result<Outcome, Refusal>) -> Applied {
         let Self { effects, mut changed, gone, archived, .. } = self;
-        changed.workloads.sort();
-        changed.workloads.dedup();
+        changed.sort();
         Applied { outcome, effects, changed, gone, archived }
     }
 
@@ -138,15 +140,19 @@ impl<'a> CommandContext<'a> {
     /// Returns the next command number of a cluster, and marks it as used.
     pub(super) fn next_number(&mut self, cluster: &ClusterName) -> Option<CommandNumber> {
         let joined = self.state.clusters.get_mut(cluster)?;
-        joined.last_command = CommandNumber(joined.last_command.0 + 1);
+        joined.last_command = joined.last_command.next();
         Some(joined.last_command)
     }
 
     pub(super) fn send(&mut self, cluster: &ClusterName, number: CommandNumber, order: Order) {
-        self.effects.push(Effect::Command { cluster: cluster.clone(), number, order });
+        if self.has_effects {
+            self.effects.push(Effect::Command { cluster: cluster.clone(), number, order });
+        }
     }
 
     pub(super) fn committed(&mut self, cluster: &ClusterName, attempt: AttemptId, revision: u64) {
-        self.effects.push(Effect::ReportCommitted { cluster: cluster.clone(), attempt, revision });
+        if self.has_effects {
+            self.effects.push(Effect::ReportCommitted { cluster: cluster.clone(), attempt, revision });
+        }
     }
 }

@@ -2,10 +2,49 @@
 
 use std::sync::Arc;
 
+use protocol::ids::{LogIndex, UnixMs};
+
 use super::cancel::AfterEnd;
 use super::context::CommandContext;
 use super::submit::SentContents;
-use super::{Command, Outcome, Refusal};
+use super::{Applied, Command, Outcome, Refusal};
+use crate::state::State;
+
+impl State {
+    /// Applies the committed command at `index`, which was proposed at time `at`.
+    ///
+    /// This is total and deterministic: equal states and commands give equal states. `at` only ever
+    /// moves `now` forward.
+    pub fn apply(&mut self, index: LogIndex, command: &Command, at: UnixMs) -> Applied {
+        #[cfg(feature = "planted")]
+        if let Some(bug) = protocol::planted::selected() {
+            return crate::planted::apply(bug, self, index, command, at);
+        }
+        self.apply_command(index, command, at)
+    }
+
+    /// Changes the state like [`Self::apply`], but saves building the messages that only a leader sends.
+    pub fn apply_without_effects(&mut self, index: LogIndex, command: &Command, at: UnixMs) -> Applied {
+        #[cfg(feature = "planted")]
+        if protocol::planted::selected().is_some() {
+            return self.apply(index, command, at);
+        }
+        self.run(index, command, at, false)
+    }
+
+    pub(crate) fn apply_command(&mut self, index: LogIndex, command: &Command, at: UnixMs) -> Applied {
+        self.run(index, command, at, true)
+    }
+
+    fn run(&mut self, index: LogIndex, command: &Command, at: UnixMs, has_effects: bool) -> Applied {
+        self.applied = index;
+        self.now = self.now.max(at);
+        self.sweep_contents();
+        let mut context = CommandContext::new(self, index, has_effects);
+        let outcome = context.apply(command);
+        context.finish(outcome)
+    }
+}
 
 impl CommandContext<'_> {
     pub(super) fn apply(&mut self, command: &Command) -> Result<Outcome, Refusal> {

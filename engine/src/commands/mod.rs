@@ -28,7 +28,6 @@ use serde::{Deserialize, Serialize};
 use crate::access::Caller;
 use crate::level::Level;
 use crate::lifecycle::Phase;
-use crate::state::State;
 use crate::state::planner_memory::PlannerMemory;
 use crate::state::pools::CreditGrant;
 use crate::state::reasons::Decision;
@@ -89,8 +88,6 @@ pub use fence::{Fence, fence_passes_after};
 pub use forget::MAX_REASON;
 pub use refusal::Refusal;
 pub use submit_list::Submission;
-
-use context::CommandContext;
 
 /// A command of the log.
 #[derive(Debug, Clone, PartialEq, Eq, record::Record)]
@@ -261,7 +258,7 @@ pub enum Command {
     },
     /// A command of the next release, for tests of upgrades.
     #[cfg(feature = "planted")]
-    #[n(1000, level = 6)]
+    #[n(1000, level = 7)]
     Rehearse {
         /// By how much it raises the counter.
         by: u64,
@@ -531,29 +528,6 @@ pub enum Outcome {
         /// Its version.
         version: LogIndex,
     },
-}
-
-impl State {
-    /// Applies the committed command at `index`, which was proposed at time `at`.
-    ///
-    /// This is total and deterministic: equal states and commands give equal states. `at` only ever
-    /// moves `now` forward.
-    pub fn apply(&mut self, index: LogIndex, command: &Command, at: UnixMs) -> Applied {
-        #[cfg(feature = "planted")]
-        if let Some(bug) = protocol::planted::selected() {
-            return crate::planted::apply(bug, self, index, command, at);
-        }
-        self.apply_command(index, command, at)
-    }
-
-    pub(crate) fn apply_command(&mut self, index: LogIndex, command: &Command, at: UnixMs) -> Applied {
-        self.applied = index;
-        self.now = self.now.max(at);
-        self.sweep_contents();
-        let mut context = CommandContext::new(self, index);
-        let outcome = context.apply(command);
-        context.finish(outcome)
-    }
 }
 
 protocol::stored! { Command: 4 * 1024 * 1024 }

@@ -46,8 +46,8 @@ pub(crate) enum Fact<'a> {
     Hash { replica: usize, index: u64, hash: u32 },
     /// An entry that is committed according to a replica.
     Committed { replica: usize, index: u64, term: u64, digest: u64 },
-    /// A command in a committed entry.
-    Entry { index: LogIndex, at: UnixMs, command: &'a Command },
+    /// The commands of a committed entry.
+    Entry { index: LogIndex, at: UnixMs, commands: &'a [Command] },
     /// A replica became leader.
     Elected { replica: usize, term: u64, store: &'a Store },
     /// A replica sends a message to another one.

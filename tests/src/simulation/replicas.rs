@@ -8,7 +8,7 @@ use coordinator::handle::Release;
 use coordinator::raft::driver::Limits;
 use coordinator::raft::wire::{HardState, RaftEntry};
 use coordinator::raft::{Driver, DriverConfig, ElectionTimeout, SimDisk, Store};
-use coordinator::replica::{Input, Output, PeerFrame, Replica, RequestId, Settings, archived, command_of};
+use coordinator::replica::{Input, Output, PeerFrame, Replica, RequestId, Settings, archived, commands_of};
 use engine::commands::Binding;
 use protocol::ids::{LogIndex, ReplicaId, Term, UnixMs};
 
@@ -89,6 +89,7 @@ impl ReplicaProcess {
                 chunk_bytes: chosen.chunk_bytes,
                 // Each replica has another size. All fill up many times in a run.
                 wal_bytes: 8192 << place,
+                min_batch: 2,
                 reclaim_after_ms: chosen.reclaim_after_ms,
                 kept_ended: chosen.kept_ended,
                 lease_ms: chosen.lease_ms,
@@ -303,9 +304,9 @@ impl Simulation {
             for entry in store.log(seen.committed + 1, commit + 1) {
                 let (index, term, digest) = (entry.index, entry.term, entry_digest(&entry));
                 self.judge.record_fact(at, &Fact::Committed { replica, index, term, digest });
-                if let Some((command, proposed)) = command_of(&entry.data) {
-                    self.judge
-                        .record_fact(at, &Fact::Entry { index: LogIndex(index), at: proposed, command: &command });
+                if let Some((commands, proposed)) = commands_of(&entry.data) {
+                    let fact = Fact::Entry { index: LogIndex(index), at: proposed, commands: &commands };
+                    self.judge.record_fact(at, &fact);
                 }
             }
             seen.committed = commit;

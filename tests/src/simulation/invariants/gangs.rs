@@ -89,7 +89,7 @@ impl Invariant for Gangs {
                 self.asked.insert(*uid, (*spec).clone());
                 Ok(())
             }
-            Fact::Entry { command: Command::Edit(edit), .. } => {
+            Fact::Entry { commands: [Command::Edit(edit)], .. } => {
                 self.edits.entry(edit.uid).or_default().extend(edit.fields.clone());
                 Ok(())
             }

@@ -14,7 +14,7 @@ use crate::simulation::facts::Fact;
 pub(crate) struct LogReplay {
     state: State,
     /// Committed entries that haven't been executed here. A leader's first entry has no command.
-    ahead: BTreeMap<LogIndex, Option<(UnixMs, Command)>>,
+    ahead: BTreeMap<LogIndex, Option<(UnixMs, Vec<Command>)>>,
 }
 
 impl LogReplay {
@@ -30,8 +30,8 @@ impl LogReplay {
                 self.ahead.entry(LogIndex(*index)).or_insert(None);
                 Ok(())
             }
-            Fact::Entry { index, at, command } if *index > self.state.applied => {
-                self.ahead.insert(*index, Some((*at, (*command).clone())));
+            Fact::Entry { index, at, commands } if *index > self.state.applied => {
+                self.ahead.insert(*index, Some((*at, commands.to_vec())));
                 Ok(())
             }
             Fact::Applied { state, .. } if state.applied > self.state.applied => {
@@ -53,14 +53,16 @@ impl LogReplay {
                 return Ok(());
             }
             let (fresh, entry) = (index > self.state.applied, entry.remove());
-            let Some((at, command)) = entry.filter(|_| fresh) else {
+            let Some((at, commands)) = entry.filter(|_| fresh) else {
                 self.state.applied = self.state.applied.max(index);
                 continue;
             };
-            let before = self.state.clone();
-            let applied = self.state.apply(index, &command, at);
-            if applied.outcome.is_ok() {
-                check(&before, &command, &self.state).map_err(|what| format!("at index {index}: {what}"))?;
+            for command in commands {
+                let before = self.state.clone();
+                let applied = self.state.apply(index, &command, at);
+                if applied.outcome.is_ok() {
+                    check(&before, &command, &self.state).map_err(|what| format!("at index {index}: {what}"))?;
+                }
             }
         }
         Ok(())

@@ -39,7 +39,7 @@ const BATCH: Duration = Duration::from_millis(5);
 /// The time after which a batch that stays open is looked at again.
 const OPEN_BATCH: Duration = Duration::from_millis(50);
 
-/// The most events by which the buffer grows for lists of submissions.
+/// The most events by which the buffer grows for entries that change many workloads.
 const MAX_EXTRA: usize = 4 * protocol::api::MAX_LIST_ITEMS;
 
 /// An open batch keeps this many times as many changes as the buffer keeps events. A workload's changes in one batch
@@ -71,7 +71,7 @@ struct EventBuffer {
     /// All events up to this version are known.
     head: LogIndex,
     events: VecDeque<Arc<WorkloadEvent>>,
-    /// By how many events it may exceed its limit, since lists were submitted.
+    /// By how many events it may exceed its limit, since entries have changed many workloads.
     extra: usize,
 }
 
@@ -137,8 +137,8 @@ impl Ring {
                     // A watch at the last dropped entry may have seen only some of its events.
                     *buffer = EventBuffer { floor: LogIndex(after.0 + 1), ..EventBuffer::default() };
                 }
-                // A list of submissions can have more events than the limit, and must not end all watches.
-                if events.len() > self.limit / 2 && events.windows(2).any(are_of_one_list) {
+                // A list or a large plan can have more events than the limit, and must not end all watches.
+                if events.len() > self.limit / 2 && events.iter().any(|event| event.is_shared) {
                     buffer.extra = buffer.extra.max(4 * events.len()).min(MAX_EXTRA);
                 }
                 buffer.events.extend(events);
@@ -150,10 +150,6 @@ impl Ring {
         }
         self.head.send_replace(Some(buffer.head));
     }
-}
-
-fn are_of_one_list(events: &[Arc<WorkloadEvent>]) -> bool {
-    events.iter().all(|event| matches!(event.kind, EventKind::Added(_)) && event.position == events[0].position)
 }
 
 impl EventBuffer {
@@ -214,10 +210,11 @@ async fn follow(
             let (own_reasons, after) = (reasons.clone(), batch.head());
             let read = handle.read(Consistency::Stale, move |view| {
                 let found = batch.drain(&mut changes).then(|| look_up(view, &own_reasons, &batch));
-                (changes, found, view.state.applied, view.plan.is_none())
+                // The batch is returned, so that the core's thread does not have to free it.
+                (changes, batch, found, view.state.applied, view.plan.is_none())
             });
             let (found, applied, has_no_plan);
-            (changes, found, applied, has_no_plan) = read.await.ok()?;
+            (changes, _, found, applied, has_no_plan) = read.await.ok()?;
             let Some(found) = found else { continue 'begin };
             // If archived workloads can't be loaded, watches can't be told about them and have to
             // list again.

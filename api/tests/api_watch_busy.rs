@@ -25,13 +25,8 @@ async fn submit(api: &Served, prefix: &str, count: usize) -> String {
         let metadata = json!({"name": format!("{prefix}{number}")});
         json!({"apiVersion": "tidewater.dev/v1", "kind": "Workload", "metadata": metadata, "spec": spec})
     };
-    api.ask(
-        "POST",
-        WORKLOADS,
-        &[JSON],
-        &json!({"kind": "List", "items": Vec::from_iter((0..count).map(item))}).to_string(),
-    )
-    .await;
+    let list = json!({"kind": "List", "items": Vec::from_iter((0..count).map(item))});
+    assert!((200..300).contains(&api.ask("POST", WORKLOADS, &[JSON], &list.to_string()).await.code));
     version(&api.get(&format!("{WORKLOADS}?limit=1")).await.json())
 }
 
@@ -95,5 +90,24 @@ async fn a_watch_expires_if_its_changes_were_dropped_and_a_later_one_misses_noth
         for _ in 0..1_202 {
             assert_eq!(old.event().await.unwrap()["type"], "ADDED");
         }
+    }
+}
+
+#[tokio::test]
+async fn an_entry_that_changes_more_workloads_than_the_buffer_holds_ends_no_watch() {
+    let (core, api) = start(Settings { ring: 10, ..Settings::default() }).await;
+    let mut listed = submit(&api, "first", 1).await;
+    for number in 0..30 {
+        let batch = json!({"command": ["true"], "groups": [{"cpu": 1, "memory": "1Gi"}]});
+        let (metadata, spec) =
+            (json!({"name": format!("w{number}")}), json!({"batch": batch, "dependsOn": [{"workload": "first0"}]}));
+        let object = json!({"apiVersion": "tidewater.dev/v1", "kind": "Workload", "metadata": metadata, "spec": spec});
+        listed = version(&api.ask("POST", WORKLOADS, &[JSON], &object.to_string()).await.json());
+    }
+    let mut watch = api.stream(&format!("{WORKLOADS}?watch=true&resourceVersion={listed}")).await;
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    core.handle.propose(Command::Cancel { key: key("default/first0") }).await.unwrap();
+    for _ in 0..31 {
+        assert_eq!(watch.event().await.unwrap()["type"], "MODIFIED");
     }
 }

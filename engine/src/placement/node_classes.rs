@@ -114,16 +114,21 @@ pub(super) struct ClassHandle {
 /// A class with its nodes. It is vacant if there are none.
 #[derive(Debug, Clone)]
 struct Slot {
-    serial: u64,
     class: NodeClass,
     nodes: BTreeSet<NodeOrder>,
 }
+
+/// The serial number of a slot without a class.
+const VACANT: u64 = u64::MAX;
 
 /// The classes of a cluster.
 #[derive(Debug, Clone, Default)]
 pub(super) struct NodeClasses {
     in_order: BTreeMap<NodeClass, usize>,
     slots: Vec<Slot>,
+    /// The serial number of the class in each slot, or [`VACANT`]. Most handles that a search checks are outdated, and
+    /// this list stays in the CPU's cache.
+    serials: Vec<u64>,
     vacant: Vec<usize>,
     /// The slots of the latest classes, the oldest first.
     latest: VecDeque<usize>,
@@ -159,14 +164,13 @@ impl NodeClasses {
 
     /// Returns a class if it still exists.
     pub(super) fn get(&self, handle: ClassHandle) -> Option<&NodeClass> {
-        let slot = &self.slots[handle.slot];
-        (slot.serial == handle.serial && !slot.nodes.is_empty()).then_some(&slot.class)
+        (self.serials[handle.slot] == handle.serial).then(|| &self.slots[handle.slot].class)
     }
 
     /// Returns all classes, in no particular order.
     pub(super) fn all(&self) -> impl Iterator<Item = (ClassHandle, &NodeClass)> {
-        let used = self.slots.iter().enumerate().filter(|(_, used)| !used.nodes.is_empty());
-        used.map(|(slot, used)| (ClassHandle { slot, serial: used.serial }, &used.class))
+        let used = self.serials.iter().zip(&self.slots).enumerate().filter(|(_, (serial, _))| **serial != VACANT);
+        used.map(|(slot, (&serial, used))| (ClassHandle { slot, serial }, &used.class))
     }
 
     /// Returns how many classes were ever created.
@@ -190,12 +194,14 @@ impl NodeClasses {
             }
             Entry::Vacant(entry) => entry,
         };
-        let new = Slot { serial: self.created, class: entry.key().clone(), nodes: BTreeSet::from([node]) };
+        let new = Slot { class: entry.key().clone(), nodes: BTreeSet::from([node]) };
         let slot = *entry.insert(self.vacant.pop().unwrap_or(self.slots.len()));
         match self.slots.get_mut(slot) {
             Some(vacant) => *vacant = new,
             None => self.slots.push(new),
         }
+        self.serials.resize(self.slots.len(), VACANT);
+        self.serials[slot] = self.created;
         self.created += 1;
         self.latest.push_back(slot);
         // Reading a longer list would be slower than scoring all classes.
@@ -210,6 +216,7 @@ impl NodeClasses {
         let nodes = &mut self.slots[*entry.get()].nodes;
         let was_there = nodes.remove(&node);
         if nodes.is_empty() {
+            self.serials[*entry.get()] = VACANT;
             self.vacant.push(entry.remove());
         }
         was_there

@@ -10,7 +10,7 @@
 use smallvec::SmallVec;
 
 use super::fit::{GroupShape, NodeFilter, Scorer};
-use super::node_classes::{ClassHandle, NodeClass, NodeClasses, ReservationId, SkuId};
+use super::node_classes::{ClassHandle, NodeClass, NodeClasses, SkuId};
 use super::waste::NodeWaste;
 
 /// How many classes a ranking keeps at least. Few in tests, so that small clusters reach the cases of
@@ -22,30 +22,21 @@ const KEPT_IF_BUSY: usize = 4 * KEPT;
 /// The most rankings of a cluster.
 const MAX_RANKINGS: usize = 1024;
 
-/// The criteria that outweigh waste, the most important first.
+/// The criteria that outweigh waste, packed into a number because comparing them is much of a search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Preference {
-    /// The tier of the model among those that the group accepts.
-    tier: u16,
-    failures: ReservationId,
-    zone: Option<u8>,
-    /// Members without GPUs stay off GPU nodes as long as they fit elsewhere.
-    is_cpu_on_gpu_node: bool,
-    beside_faults: bool,
-}
+pub(super) struct Preference(u64);
 
 impl Preference {
     /// Returns how a group prefers a class, or `None` if it does not accept its model.
     #[inline]
     pub(super) fn of(group: &GroupShape, class: &NodeClass) -> Option<Self> {
         let needs_gpus = group.each.gpu_milli > 0;
-        Some(Self {
-            tier: if needs_gpus { group.skus.tier(class.sku)? } else { 0 },
-            failures: class.failures(),
-            zone: group.profiles.of(class.profile),
-            is_cpu_on_gpu_node: !needs_gpus && class.sku.is_some(),
-            beside_faults: needs_gpus && class.free().beside_faults,
-        })
+        let tier = if needs_gpus { group.skus.tier(class.sku)? } else { 0 };
+        let zone = group.profiles.of(class.profile).map_or(0, |rank| 1 + u16::from(rank));
+        // Members without GPUs stay off GPU nodes as long as they fit elsewhere.
+        let is_last_resort = if needs_gpus { class.free().beside_faults } else { class.sku.is_some() };
+        let by_importance = [tier, class.failures(), zone, is_last_resort.into()];
+        Some(Self(by_importance.into_iter().fold(0, |packed, criterion| packed << 16 | u64::from(criterion))))
     }
 }
 
@@ -145,14 +136,29 @@ impl RankingSearch<'_> {
         }
         let mut kept = ranking.kept.max(KEPT);
         loop {
-            *ranking = Ranking { best: vec![], limit: None, kept, seen: classes.created() };
-            classes.all().for_each(|(handle, class)| self.add(ranking, handle, class));
+            *ranking = self.rank_all(kept);
             if let Some(best) = self.select(ranking, allowed) {
                 return best;
             }
             // The group is large, or the best nodes are reserved for others.
             kept *= 4;
         }
+    }
+
+    /// Scores all classes. Most that are among the best so far are displaced later, so only the last ones are sorted.
+    fn rank_all(&mut self, kept: usize) -> Ranking {
+        let (mut best, mut limit) = (vec![], None);
+        for (handle, class) in self.classes.all() {
+            best.extend(self.rank_below(limit.as_ref(), handle, class).map(|rank| (rank, handle)));
+            if best.len() >= 2 * kept {
+                let (_, &mut (first_dropped, _), _) = best.select_nth_unstable_by_key(kept, |(rank, _)| *rank);
+                best.truncate(kept);
+                best.retain(|(rank, _)| *rank < first_dropped);
+                limit = Some(first_dropped);
+            }
+        }
+        best.sort_unstable_by_key(|(rank, _)| *rank);
+        Ranking { best, limit, kept, seen: self.classes.created() }
     }
 
     /// Selects classes for the group. Returns `None` if it needs some beyond the ranking's limit.
@@ -189,6 +195,7 @@ impl RankingSearch<'_> {
     }
 
     /// Returns the rank of a class if members fit there, and it is below the limit.
+    #[inline]
     fn rank_below(&mut self, limit: Option<&Rank>, handle: ClassHandle, class: &NodeClass) -> Option<Rank> {
         let (group, sku, free) = (self.group, class.sku, class.free());
         let members = Some(group.members_up_to(class, group.count)).filter(|members| *members > 0)?;

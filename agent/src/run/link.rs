@@ -142,7 +142,8 @@ impl Link {
         }
     }
 
-    async fn read(&self, connection: &Connection, mut stream: RecvStream) -> Result<String, Refused> {
+    async fn read(&self, connection: &Connection, stream: RecvStream) -> Result<String, Refused> {
+        let mut stream = tokio::io::BufReader::new(stream);
         let ignored =
             |kind| tracing::warn!(replica = %self.replica, %kind, "ignored an unknown message of a coordinator");
         loop {

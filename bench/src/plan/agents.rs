@@ -115,7 +115,8 @@ impl Agents {
         });
     }
 
-    async fn read(self, cluster: usize, replica: ReplicaId, mut stream: RecvStream) -> Result<()> {
+    async fn read(self, cluster: usize, replica: ReplicaId, stream: RecvStream) -> Result<()> {
+        let mut stream = tokio::io::BufReader::new(stream);
         self.fleet().step(cluster, Input::Connected { replica })?;
         while let Some(message) = read_frame(&mut stream).await? {
             self.fleet().step(cluster, Input::FromCoordinator { replica, message })?;

@@ -7,6 +7,7 @@ use protocol::control::{AgentMessage, CoordinatorMessage, LogRequest, NO_LOG, NO
 use protocol::ids::ClusterName;
 use protocol::quic::{Holder, read_known_frame, write_frame, write_queued};
 use quinn::{Connection, ReadError, RecvStream, SendStream, VarInt};
+use tokio::io::BufReader;
 use tokio::sync::mpsc;
 
 use super::{Certificates, Inbox, TransportEvent, tokens};
@@ -87,7 +88,8 @@ pub(super) async fn serve(
     let _ = inbox.send(TransportEvent::Input(Input::AgentClosed(id))).await;
 }
 
-async fn read(mut stream: RecvStream, id: SessionId, inbox: &Inbox) -> Result<(), String> {
+async fn read(stream: RecvStream, id: SessionId, inbox: &Inbox) -> Result<(), String> {
+    let mut stream = BufReader::new(stream);
     let skipped = |kind| tracing::warn!(session = id.0, %kind, "skipped an unknown message of an agent");
     loop {
         match read_known_frame::<AgentMessage>(&mut stream, skipped).await {

@@ -1,6 +1,7 @@
 //! Frames on a QUIC stream.
 
-use quinn::{ReadExactError, RecvStream, SendStream};
+use quinn::SendStream;
+use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::mpsc;
 
 use crate::codec::{CodecError, HEADER_BYTES, Limited, append_frame, body_length, decode_body, encode_frame};
@@ -16,16 +17,17 @@ pub enum FrameError {
     Broken(String),
 }
 
-/// Reads the next frame. Returns `None` if the other end closed the stream after a whole frame.
-pub async fn read_frame<T: Limited>(stream: &mut RecvStream) -> Result<Option<T>, FrameError> {
+/// Reads the next frame. Returns `None` if the other end closed the stream after a whole frame. A stream with many
+/// small frames should be buffered, because each read locks its connection.
+pub async fn read_frame<T: Limited>(stream: &mut (impl AsyncRead + Unpin)) -> Result<Option<T>, FrameError> {
+    let broken = |error: std::io::Error| FrameError::Broken(error.to_string());
     let mut header = [0; HEADER_BYTES];
-    match stream.read_exact(&mut header).await {
-        Ok(()) => {}
-        Err(ReadExactError::FinishedEarly(0)) => return Ok(None),
-        Err(e) => return Err(FrameError::Broken(e.to_string())),
-    }
+    match stream.read(&mut header).await.map_err(broken)? {
+        0 => return Ok(None),
+        begun => stream.read_exact(&mut header[begun..]).await.map_err(broken)?,
+    };
     let mut body = vec![0; body_length::<T>(&header)?];
-    stream.read_exact(&mut body).await.map_err(|e| FrameError::Broken(e.to_string()))?;
+    stream.read_exact(&mut body).await.map_err(broken)?;
     Ok(Some(decode_body(&body)?))
 }
 
@@ -33,7 +35,7 @@ pub async fn read_frame<T: Limited>(stream: &mut RecvStream) -> Result<Option<T>
 /// action always have a kind that the receiver knows (`docs/design/messages.md`). `on_skipped` is
 /// called for each skipped one.
 pub async fn read_known_frame<T: Limited>(
-    stream: &mut RecvStream,
+    stream: &mut (impl AsyncRead + Unpin),
     on_skipped: impl Fn(CodecError),
 ) -> Result<Option<T>, FrameError> {
     loop {

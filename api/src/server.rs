@@ -74,6 +74,8 @@ pub async fn serve(
     stop: CancellationToken,
 ) -> std::io::Result<()> {
     set_options(&listener)?;
+    // Many clients connect at once after a failover, and each that finds the backlog full waits for a second.
+    rustix::net::listen(&listener, i32::try_from(limits.all).unwrap_or(i32::MAX))?;
     let (slots, clients, connections) =
         (Arc::new(Semaphore::new(limits.all)), Arc::<Clients>::default(), TaskTracker::new());
     while let Some(slot) = stop.run_until_cancelled(slots.clone().acquire_owned()).await {

@@ -32,6 +32,7 @@ mod waits;
 mod workers;
 
 use std::process::ExitCode;
+use std::time::Instant;
 
 use clap::{CommandFactory, Parser, ValueEnum};
 
@@ -98,6 +99,7 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
+    let (began, stolen) = (Instant::now(), usage::steal());
     let measured = match args.name {
         Name::Ingest => ingest::run(args.quick),
         Name::Durable => durable::run(args.quick),
@@ -116,6 +118,11 @@ fn main() -> ExitCode {
         Name::Records => records::run(args.quick),
         Name::Waits => waits::run(args.quick, args.save),
     };
+    let steal_percent = 100.0 * usage::steal().saturating_sub(stolen).div_duration_f64(began.elapsed());
+    let measured = measured.map(|mut figures| {
+        figures.json.insert("steal_percent_of_a_core".into(), result::round(steal_percent).into());
+        figures
+    });
     let name = args.name.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default();
     match measured.and_then(|figures| result::report(&name, figures, args.save)) {
         Ok(()) => ExitCode::SUCCESS,

@@ -13,6 +13,12 @@ pub fn cpu(process: u32) -> Duration {
     Duration::from_millis(10 * (ticks(11) + ticks(12)))
 }
 
+/// Returns the time for which a virtual machine's host has kept its cores waiting, in steps of 10 ms.
+pub fn steal() -> Duration {
+    let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
+    Duration::from_millis(10 * stat.split_whitespace().nth(8).and_then(|ticks| ticks.parse().ok()).unwrap_or(0))
+}
+
 /// Returns a memory value of a process in KiB: `VmRSS` is the resident memory, `VmHWM` its maximum.
 pub fn memory_kib(process: u32, what: &str) -> Result<u64> {
     let status = std::fs::read_to_string(format!("/proc/{process}/status"))?;

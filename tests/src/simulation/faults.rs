@@ -189,12 +189,17 @@ impl Simulation {
                 }
             }
             F::CrashAtOrder => {
-                let process = Process::Agent(self.dice.faults.index(AGENTS));
+                let chosen = self.dice.faults.index(AGENTS);
                 let all = [OrderBoundary::BeforeGiven, OrderBoundary::BeforeStop, OrderBoundary::Taken];
                 let at = all[self.dice.faults.index(3)];
                 let (down, loses_power) = (self.down_time(), self.dice.faults.chance(500));
-                self.judge.record_fact(self.now_us, &Fact::Fault { what: format!("{process} is to crash: {at:?}") });
-                self.arm_crash(process, Boundary::Order(at), down, loses_power);
+                // Stops are so rare that a single agent would hardly ever get one in time.
+                let agents = (0..AGENTS).filter(|agent| *agent == chosen || at == OrderBoundary::BeforeStop);
+                for process in agents.map(Process::Agent) {
+                    let what = format!("{process} is to crash: {at:?}");
+                    self.judge.record_fact(self.now_us, &Fact::Fault { what });
+                    self.arm_crash(process, Boundary::Order(at), down, loses_power);
+                }
             }
             F::CrashAll => self.crash_all(),
             F::Pause => self.pause_one(),

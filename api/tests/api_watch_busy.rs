@@ -72,7 +72,7 @@ async fn a_workload_that_entered_and_left_a_selector_is_deleted_for_a_client_tha
     submit(&api, "busy", 1_000).await;
     let listed = set_team(&api, "a0", "x").await;
     set_team(&api, "a0", "y").await;
-    tokio::time::sleep(Duration::from_millis(400)).await;
+    tokio::time::sleep(Duration::from_millis(1_200)).await;
     assert_eq!(events(&api, &format!("labelSelector=team=x&resourceVersion={listed}"), 1).await, ["DELETED a0"]);
 }
 

@@ -6,8 +6,9 @@ use tokio::time::Instant;
 const RATE: f64 = 400.0;
 /// The number of changes beyond that rate which it takes.
 const BURST: f64 = 200.0;
-/// The most that are counted, so that it stops being busy a quarter of a second after the last one.
-const CAPACITY: f64 = BURST + RATE / 4.0;
+/// The most that are counted, so that it stops being busy a second after the last one. A large plan and its
+/// reports come in bursts, which can be half a second apart.
+const CAPACITY: f64 = BURST + RATE;
 
 /// The recent changes of a replica.
 pub(super) struct Load {
@@ -44,7 +45,7 @@ mod tests {
         };
         assert!((0..1_000).all(|_| !after(10, 3)));
         assert!(!after(1_000, 200));
-        assert_eq!([after(1_000, 10_000), after(200, 0), after(100, 0)], [true, true, false]);
+        assert_eq!([after(1_000, 10_000), after(900, 0), after(200, 0)], [true, true, false]);
         assert!((0..100).map(|_| after(10, 10)).skip(50).all(|is_busy| is_busy));
     }
 }

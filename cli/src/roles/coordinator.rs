@@ -16,9 +16,8 @@ use protocol::identity::Identity;
 use protocol::ids::ReplicaId;
 use protocol::quic::{Address, Credentials};
 use protocol::resources::DataSize;
-use tokio::runtime::{Builder, Runtime};
 
-use super::{Peer, by_id};
+use super::{Peer, by_id, runtime};
 use crate::dev::ShutdownSignal;
 
 /// Runs a replica of the control plane. A coordinator has one or three replicas.
@@ -75,13 +74,6 @@ pub struct Args {
     pub default_requests: protocol::workload::DefaultRequests,
 }
 
-/// Creates one of a coordinator's two runtimes. The API has its own, so that Raft's messages never wait behind the
-/// requests of a thousand clients. Each leaves one core to the thread that owns the replica.
-pub fn runtime(name: &str) -> std::io::Result<Runtime> {
-    let threads = std::thread::available_parallelism().map_or(1, |cores| (cores.get() - 1).max(1));
-    Builder::new_multi_thread().worker_threads(threads).thread_name(name).enable_all().build()
-}
-
 /// Runs the replica until it is stopped.
 pub async fn run(args: Args) -> anyhow::Result<()> {
     anyhow::ensure!(args.id != Some(0), "--id 0: replicas are numbered from 1");
@@ -119,7 +111,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let (allowed_hosts, default_requests) = (args.allowed_hosts, args.default_requests);
     let listeners = api::Listeners { http, probes, allowed_hosts, default_requests, gate: gate.clone() };
     // A runtime can't be dropped within another, and this one is needed until the process ends.
-    let api_runtime = ManuallyDrop::new(runtime("api").context("the threads of the API")?);
+    let api_runtime = ManuallyDrop::new(runtime::for_coordinator("api").context("the threads of the API")?);
     let served = {
         let _entered = api_runtime.enter();
         api::serve_beside(&running, listeners)

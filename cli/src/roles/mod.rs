@@ -5,6 +5,7 @@ pub mod coordinator;
 pub mod identity;
 pub mod kubernetes;
 pub mod node;
+pub mod runtime;
 
 use std::collections::BTreeMap;
 

@@ -1,0 +1,58 @@
+//! The two runtimes of a coordinator. The API has its own, so that Raft's messages never wait behind the requests of
+//! a thousand clients.
+
+use tokio::runtime::{Builder, Runtime};
+
+/// The most sockets that a thread takes from the system at once. The others wait there, in the order in which they
+/// became ready. By default Tokio takes more than fit a thread's queue, and those that overflow it wait twice as long.
+/// It asks again after 61 tasks, and a request runs twice: when it arrives, and when it is answered.
+const SOCKETS_AT_ONCE: usize = 32;
+
+/// Creates a runtime. It leaves one core to the thread that owns the replica.
+pub fn for_coordinator(name: &str) -> std::io::Result<Runtime> {
+    with_threads(name, std::thread::available_parallelism().map_or(1, |cores| (cores.get() - 1).max(1)))
+}
+
+fn with_threads(name: &str, threads: usize) -> std::io::Result<Runtime> {
+    let mut builder = Builder::new_multi_thread();
+    builder.worker_threads(threads).thread_name(name).max_io_events_per_tick(SOCKETS_AT_ONCE).enable_all().build()
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::io::Write;
+    use std::os::unix::net::UnixStream;
+    use std::sync::mpsc::channel;
+
+    use super::*;
+
+    #[test]
+    fn a_busy_thread_serves_sockets_nearly_in_the_order_of_their_requests() {
+        const CLIENTS: usize = 400;
+        let (runtime, (waiting, waits), (serving, served)) = (with_threads("test", 1).unwrap(), channel(), channel());
+        let connect = |number: usize| {
+            let ((client, server), waiting, serving) = (UnixStream::pair().unwrap(), waiting.clone(), serving.clone());
+            server.set_nonblocking(true).unwrap();
+            runtime.spawn(async move {
+                let server = tokio::net::UnixStream::from_std(server).unwrap();
+                // A new socket is writable, and would keep the position of that event.
+                server.writable().await.unwrap();
+                waiting.send(()).unwrap();
+                server.readable().await.unwrap();
+                serving.send(number).unwrap();
+            });
+            waits.recv().unwrap();
+            client
+        };
+        let clients: Vec<UnixStream> = (0..CLIENTS).map(connect).collect();
+        let send_all = async move {
+            clients.iter().for_each(|mut client| client.write_all(b"request").unwrap());
+            clients
+        };
+        let _clients = runtime.block_on(runtime.spawn(send_all)).unwrap();
+        let order = served.iter().take(CLIENTS).enumerate();
+        let worst = order.map(|(position, number)| position.abs_diff(number)).max();
+        assert!(worst < Some(64), "a request was served {worst:?} positions away from its own");
+    }
+}

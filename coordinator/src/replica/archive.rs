@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use engine::commands::{Applied, Gone, Remains};
-use engine::state::{ArchivedWorkload, State, Workload};
+use engine::state::{ArchivedWorkload, State, Workload, prefetching};
 use protocol::codec::{append_record, decode_record};
 
 use crate::handle::DeletedWorkload;
@@ -57,7 +57,7 @@ pub fn store_archived<E>(
             append_record(&mut record, &*workload).expect("a workload may be as large as it is");
             (number, record)
         };
-        remains = archive(archived.into_iter().map(encode).collect(), &dropped)?;
+        remains = archive(prefetching(archived, |archived| &archived.workload).map(encode).collect(), &dropped)?;
     }
     let mut remains = remains.into_iter();
     let deleted = |gone: Gone| {

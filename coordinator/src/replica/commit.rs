@@ -130,6 +130,9 @@ impl Replica {
         let own = committed.own.and_then(|number| self.proposal_committed(number));
         debug_assert!(own.is_none() || own == decode().ok(), "all replicas apply the same commands");
         let entry: LoggedCommand = own.map_or_else(decode, Ok)?;
+        if !entry.more.is_empty() {
+            self.state.prefetch(entry.commands());
+        }
         let mut change = Change::at(index);
         for command in entry.commands() {
             let outcome = self.apply_command(now, command, entry.at, &mut change)?;

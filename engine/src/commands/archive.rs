@@ -6,16 +6,19 @@ use protocol::ids::{Uid, WorkloadKey};
 
 use super::context::CommandContext;
 use super::{Gone, Outcome, Refusal, Remains};
+use crate::state::{PREFETCH_GROUP, prefetch};
 
 impl CommandContext<'_> {
     pub(super) fn archive(&mut self, workloads: &[(WorkloadKey, Uid)]) -> Result<Outcome, Refusal> {
-        for (key, uid) in workloads {
-            let workload = self.state.workload(key).filter(|workload| workload.uid == *uid);
-            // A workload that was deleted meanwhile, or replaced by another of the same name, is
-            // skipped.
-            if workload.is_some_and(|workload| workload.phase.is_terminal()) {
-                self.archived.extend(self.state.archive(key));
-            }
+        for group in workloads.chunks(PREFETCH_GROUP) {
+            let found: Vec<_> =
+                group.iter().filter_map(|(key, uid)| Some((key, uid, self.state.workload(key)?))).collect();
+            prefetch(found.iter().map(|(.., workload)| *workload));
+            // A workload that was deleted meanwhile, or replaced by another of the same name, is skipped.
+            let ended =
+                found.into_iter().filter(|(_, uid, workload)| workload.uid == **uid && workload.phase.is_terminal());
+            let keys: Vec<&WorkloadKey> = ended.map(|(key, ..)| key).collect();
+            self.archived.extend(keys.into_iter().filter_map(|key| self.state.archive(key)));
         }
         Ok(Outcome::Done)
     }

@@ -8,7 +8,7 @@ use super::cancel::AfterEnd;
 use super::context::CommandContext;
 use super::submit::SentContents;
 use super::{Applied, Command, Outcome, Refusal};
-use crate::state::State;
+use crate::state::{State, prefetch};
 
 impl State {
     /// Applies the committed command at `index`, which was proposed at time `at`.
@@ -30,6 +30,20 @@ impl State {
             return self.apply(index, command, at);
         }
         self.run(index, command, at, false)
+    }
+
+    /// Loads the workloads that these commands start or end into the CPU's cache, so that applying them is faster.
+    /// Other reports are not worth a search: they follow soon after a binding.
+    pub fn prefetch<'c>(&self, commands: impl Iterator<Item = &'c Command>) {
+        let workload = |command: &Command| match command {
+            Command::Bind(binding) => self.workload(&binding.key),
+            Command::Report { report, .. } if report.state.is_final() => {
+                self.workload(self.by_uid.get(&report.attempt.workload)?)
+            }
+            _ => None,
+        };
+        let workloads: Vec<_> = commands.filter_map(workload).collect();
+        prefetch(workloads.iter().copied());
     }
 
     pub(crate) fn apply_command(&mut self, index: LogIndex, command: &Command, at: UnixMs) -> Applied {

@@ -112,13 +112,13 @@ pub(super) mod workloads {
     use record::{Fault, Reader, Record, Schema, Writer};
 
     use super::in_order;
-    use crate::state::Workload;
+    use crate::state::{Workload, prefetching};
 
     type Workloads = OrdMap<WorkloadKey, Arc<Workload>>;
 
     pub fn write(workloads: &Workloads, to: &mut Writer) {
         to.list::<(WorkloadKey, Workload)>(workloads.len());
-        workloads.values().for_each(|workload| workload.write(to));
+        prefetching(workloads.values(), |workload| workload).for_each(|workload| workload.write(to));
     }
 
     pub fn read(from: &mut Reader<'_>) -> Result<Workloads, Fault> {

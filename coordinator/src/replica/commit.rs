@@ -42,7 +42,7 @@ impl Replica {
             self.planner.forget();
             self.entries_skipped();
             self.encoding = None;
-            self.last_snapshot = LogIndex(snapshot.index);
+            (self.last_snapshot, self.extra_commands) = (LogIndex(snapshot.index), 0);
             self.snapshot_bytes = snapshot.bytes.len() as u64;
             self.status.applied = self.state.applied;
         }

@@ -2,7 +2,7 @@
 //! some. Clusters are evaluated for those alone. If a cluster has only others, the obstacle is the
 //! quota, not the cluster.
 
-use protocol::pool::{Amounts, Resource};
+use protocol::pool::Resource;
 use protocol::sku::Sku;
 use protocol::workload::GroupNeed;
 
@@ -51,9 +51,7 @@ impl<'a> SchedulingPass<'a> {
             let gpu_milli = group.each.times(u64::from(group.count)).gpu_milli;
             let (mut allowed, mut denied_to_group) = (vec![], vec![]);
             for sku in accepted {
-                let mut more = Amounts::default();
-                more.add(Resource::Model(sku.clone()), gpu_milli);
-                match ledger.over_entitlement(pool, &more, admission) {
+                match ledger.over_entitlement_to(pool, &Resource::Model(sku.clone()), gpu_milli, admission) {
                     None => allowed.push(sku.clone()),
                     Some(shortfall) => denied_to_group.push(DeniedModel { sku: sku.clone(), shortfall }),
                 }

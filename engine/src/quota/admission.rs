@@ -248,18 +248,27 @@ impl Ledger {
         more: &Amounts,
         request: AdmissionRequest,
     ) -> Option<Shortfall> {
-        let (entitled, held) = (self.entitled(pool), self.held(pool));
-        let divided = more.iter().filter(|(resource, _)| self.divided.contains(resource));
         // GPUs before memory before cpu: the scarcest is named.
-        divided.collect::<Vec<_>>().into_iter().rev().find_map(|(resource, needs)| {
-            let denied = self.denied(pool, request).map(|reserved| reserved.gang.of(resource));
-            let kept = denied.fold(0, u64::saturating_add);
-            let (most, held) = (entitled.of(resource), held.of(resource));
-            let is_exceeded = held.saturating_add(kept).saturating_add(needs) > most;
-            let is_shared = most < self.fleet.of(resource);
-            (is_exceeded && is_shared)
-                .then(|| Shortfall { kept, ..shortfall(pool, QuotaBound::Entitlement, resource, most, held, needs) })
-        })
+        more.0.iter().rev().find_map(|(resource, needs)| self.over_entitlement_to(pool, resource, *needs, request))
+    }
+
+    /// Returns the same for one resource.
+    pub(crate) fn over_entitlement_to(
+        &self,
+        pool: &PoolName,
+        resource: &Resource,
+        needs: u64,
+        request: AdmissionRequest,
+    ) -> Option<Shortfall> {
+        let most = self.divided.contains(resource).then(|| self.entitled(pool).of(resource))?;
+        let is_shared = most < self.fleet.of(resource);
+        if needs == 0 || !is_shared {
+            return None;
+        }
+        let kept = self.denied(pool, request).map(|reserved| reserved.gang.of(resource)).fold(0, u64::saturating_add);
+        let held = self.held(pool).of(resource);
+        (held.saturating_add(kept).saturating_add(needs) > most)
+            .then(|| Shortfall { kept, ..shortfall(pool, QuotaBound::Entitlement, resource, most, held, needs) })
     }
 
     /// Reserves quota for a gang that has reserved nodes: it must be there when they are free.

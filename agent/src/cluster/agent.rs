@@ -147,7 +147,7 @@ impl Agent {
                     } else if !state.is_final() {
                         // It is unknown how far the runtime got with the last resize before the
                         // agent ended.
-                        out.extend(record.launched.as_ref().and_then(resize_output));
+                        out.extend(record.launched.as_deref().and_then(resize_output));
                     }
                     self.observe(attempt, state, unix, out)?;
                 }
@@ -347,7 +347,9 @@ impl Agent {
             return Ok(());
         }
         let (state, launched) = match self.table.allocate(&order) {
-            Ok(assignment) => (AttemptState::Accepted, Some(Launched { order: *order, assignment, sized: None })),
+            Ok(assignment) => {
+                (AttemptState::Accepted, Some(Box::new(Launched { order: *order, assignment, sized: None })))
+            }
             Err(message) => (AttemptState::Failed { class: FailureClass::Capacity, message, exit_code: None }, None),
         };
         if let Some(launched) = &launched {
@@ -386,7 +388,7 @@ impl Agent {
         &mut self,
         attempt: AttemptId,
         state: AttemptState,
-        launched: Option<Launched>,
+        launched: Option<Box<Launched>>,
         stop: Option<StopOrder>,
         unix: UnixMs,
         out: &mut Vec<Output>,
@@ -398,7 +400,7 @@ impl Agent {
     fn insert_record(
         &mut self,
         report: AttemptReport,
-        launched: Option<Launched>,
+        launched: Option<Box<Launched>>,
         stop: Option<StopOrder>,
         out: &mut Vec<Output>,
     ) -> Result<(), JournalError> {

@@ -193,8 +193,8 @@ fn assign_group<'a>(
             if each.memory_mib > left.memory_mib {
                 return Err(short("MiB of memory", each.memory_mib.to_string(), left.memory_mib));
             }
-            let gpus = Gpus(each.gpu_milli).to_string();
-            let devices = left.give(each.gpu_milli).map_err(|has| short("GPUs", gpus, has))?;
+            let devices =
+                left.give(each.gpu_milli).map_err(|has| short("GPUs", Gpus(each.gpu_milli).to_string(), has))?;
             left.cpu_milli -= each.cpu_milli;
             left.memory_mib -= each.memory_mib;
             let (group, rank) = (placement.group.clone(), u32::try_from(members.len()).unwrap_or(u32::MAX));

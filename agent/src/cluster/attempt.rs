@@ -206,7 +206,7 @@ impl From<KnownLaunch> for Launched {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TrackedAttempt {
     /// `None` if the attempt was stopped before its launch arrived, or if it never started.
-    pub launched: Option<Launched>,
+    pub launched: Option<Box<Launched>>,
     pub progress: Progress,
     /// The number of the launch, while the runtime has not confirmed that it recorded it and this
     /// journal is not persistent. Until then the attempt is not reported, so that the launch is sent

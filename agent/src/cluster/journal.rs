@@ -288,7 +288,7 @@ impl Journal {
             contents.included = contents.included.max(launch.as_ref().map_or(outline.number, newest));
             let report = AttemptReport { attempt, revision, state: AttemptState::Accepted, resized: None, at: unix };
             let progress = Progress { report, acked: 0, stop: None };
-            let launched = launch.map(Launched::from);
+            let launched = launch.map(Launched::from).map(Box::new);
             let (size, unread_fence) = (ChangeRecording::Found, outline.fence);
             let mut record = TrackedAttempt { launched, progress, unrecorded: None, size, unread_fence };
             record.progress.report.resized = record.resized();
@@ -326,12 +326,16 @@ impl Journal {
     }
 
     pub(crate) fn put_launched(&mut self, attempt: AttemptId, launched: &Launched) -> Result<(), JournalError> {
-        self.batch.launched.insert(key(attempt), encode_record(launched)?);
+        if self.is_persistent() {
+            self.batch.launched.insert(key(attempt), encode_record(launched)?);
+        }
         Ok(())
     }
 
     pub(crate) fn put_progress(&mut self, progress: &Progress) -> Result<(), JournalError> {
-        self.batch.progress.insert(key(progress.report.attempt), Some(encode_record(progress)?));
+        if self.is_persistent() {
+            self.batch.progress.insert(key(progress.report.attempt), Some(encode_record(progress)?));
+        }
         Ok(())
     }
 
@@ -452,7 +456,7 @@ fn read(db: &Database, release: Release) -> Result<Contents, JournalError> {
             return Err(damaged(format!("it belongs to attempt {}", progress.report.attempt)));
         }
         let launched = match launched.get(key.value()).map_err(storage("read an order"))? {
-            Some(bytes) => Some(record::<Launched>(bytes.value(), release, damaged)?),
+            Some(bytes) => Some(Box::new(record::<Launched>(bytes.value(), release, damaged)?)),
             None => None,
         };
         let size = ChangeRecording::Recorded;

@@ -34,7 +34,9 @@ mod roles;
 mod server;
 
 use std::process::ExitCode;
+use std::time::{SystemTime, UNIX_EPOCH};
 
+use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
@@ -71,7 +73,11 @@ fn set_up_logging(command: &Command) {
     };
     let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| default.into());
     let colour = std::io::IsTerminal::is_terminal(&std::io::stderr());
-    let lines = tracing_subscriber::fmt::layer().with_ansi(colour).with_writer(|| coordinator::run::LogWriter);
+    // The default has the same format, and takes a sixth of the time of a line.
+    let time: fn(&mut Writer<'_>) -> std::fmt::Result =
+        |line| write!(line, "{}", humantime::format_rfc3339_micros(SystemTime::now().max(UNIX_EPOCH)));
+    let lines =
+        tracing_subscriber::fmt::layer().with_timer(time).with_ansi(colour).with_writer(|| coordinator::run::LogWriter);
     // By default, lines that can't be written are reported on stderr, which may be what failed and
     // would then panic.
     tracing_subscriber::registry().with(filter).with(lines.log_internal_errors(false)).init();

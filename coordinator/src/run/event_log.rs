@@ -17,7 +17,7 @@ use crate::replica::{EventListener, FleetEvent};
 /// The number of events that can wait to be logged.
 const MAX_WAITING: usize = 8 * crate::planner::MAX_BINDINGS;
 /// The time in which events are collected. Waking this thread for each would slow down the core's.
-const BATCH: Duration = Duration::from_millis(2);
+const BATCH: Duration = Duration::from_millis(10);
 /// The number of characters of a text that are logged.
 const MAX_TEXT: usize = 300;
 

@@ -153,3 +153,22 @@ async fn a_dry_run_only_warns_of_a_pool_that_may_come_with_the_object() {
         api.ask("POST", path, &[JSON, KUBECTL], &object.to_string()).await.failure(422, "Invalid");
     }
 }
+
+#[tokio::test]
+async fn a_list_of_several_parts_has_each_selected_object_once() {
+    let (_core, api) = start(Settings::default()).await;
+    let spec = json!({"batch": {"command": ["true"], "groups": [{"cpu": 1, "memory": "1Gi"}]}});
+    let item = |number: usize| {
+        let metadata = json!({"name": format!("w{number:04}"), "labels": {"hundred": (number / 100).to_string()}});
+        json!({"apiVersion": "tidewater.dev/v1", "kind": "Workload", "metadata": metadata, "spec": spec})
+    };
+    let list = json!({"kind": "List", "items": Vec::from_iter((0..1_300).map(item))});
+    assert!((200..300).contains(&api.ask("POST", WORKLOADS, &[JSON], &list.to_string()).await.code));
+    // With the second selector, parts at the start, in the middle and at the end are empty.
+    for (selector, hundreds) in [("hundred", (0..13).collect()), ("hundred+in+(3,8)", vec![3, 8]), ("none", vec![])] {
+        let list = get(&api, &format!("{WORKLOADS}?labelSelector={selector}")).await;
+        let names = list["items"].as_array().unwrap().iter().map(|item| item["metadata"]["name"].as_str().unwrap());
+        let expected = (0..1_300).filter(|number| hundreds.contains(&(number / 100))).map(|n| format!("w{n:04}"));
+        assert!(expected.eq(names), "{selector}");
+    }
+}

@@ -1,10 +1,12 @@
 //! The form in which a client wants objects: whole, as rows of a table, or only their metadata.
 
+use std::future::ready;
 use std::time::SystemTime;
 
 use axum::body::Body;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use protocol::api::ListMetadata;
 use protocol::ids::LogIndex;
 use serde_json::{Value, json};
@@ -16,6 +18,7 @@ use crate::params::Params;
 use crate::watch;
 
 const META: &str = "meta.k8s.io/v1";
+const END_OF_LIST: &str = "]}";
 
 /// A column of a table.
 pub struct Column {
@@ -106,6 +109,26 @@ impl Format {
 
     /// Returns a list of such items.
     pub(super) fn list(self, metadata: &ListMetadata, items: &[String]) -> Response {
+        json_response(StatusCode::OK, [&self.start_of_list(metadata), &items.join(","), END_OF_LIST].concat())
+    }
+
+    /// Returns a list whose items are made while it is sent. Each part has any number of them, with commas in between.
+    pub(super) fn streamed_list(
+        self,
+        metadata: &ListMetadata,
+        parts: impl Stream<Item = Result<String, ApiError>> + Send + 'static,
+    ) -> Response {
+        let mut is_first = true;
+        let parts = parts.try_filter(|part| ready(!part.is_empty())).map_ok(move |part| {
+            let comma = (!std::mem::take(&mut is_first)).then(|| ",".to_owned());
+            stream::iter(comma.into_iter().chain([part]).map(Ok))
+        });
+        let [start, end] =
+            [self.start_of_list(metadata), END_OF_LIST.into()].map(|text| stream::iter([Ok::<_, ApiError>(text)]));
+        json_response(StatusCode::OK, Body::from_stream(start.chain(parts.try_flatten()).chain(end)))
+    }
+
+    fn start_of_list(self, metadata: &ListMetadata) -> String {
         let (head, field) = match self.shape {
             Shape::Whole => (json!({"apiVersion": self.api_version, "kind": format!("{}List", self.kind)}), "items"),
             Shape::Metadata => (json!({"apiVersion": META, "kind": "PartialObjectMetadataList"}), "items"),
@@ -113,13 +136,7 @@ impl Format {
         };
         let mut text = head.to_string();
         text.pop();
-        text.reserve(items.iter().map(|item| item.len() + 1).sum::<usize>() + 1024);
-        text += &format!(r#","metadata":{},"{field}":["#, to_text(metadata));
-        for (index, item) in items.iter().enumerate() {
-            text += if index == 0 { "" } else { "," };
-            text += item;
-        }
-        json_response(StatusCode::OK, text + "]}")
+        text + &format!(r#","metadata":{},"{field}":["#, to_text(metadata))
     }
 
     /// Returns a single object.

@@ -2,6 +2,8 @@
 
 use axum::http::StatusCode;
 use axum::response::Response;
+use engine::state::prefetching;
+use futures_util::{StreamExt, stream};
 use protocol::api::ListMetadata;
 use protocol::ids::LogIndex;
 use serde_json::Value;
@@ -52,7 +54,11 @@ pub async fn list(call: &Call) -> Result<Response, ApiError> {
     page.check_reached(&call.api).await?;
     let (items, version, rest) = match call.kind.store {
         Store::Workloads(projection) => {
-            of_workloads(call, Lister { kind: call.kind, projection, selector, format }, &page).await?
+            let lister = Lister { kind: call.kind, projection, selector, format };
+            if page.is_whole() {
+                return whole_list(call, lister).await;
+            }
+            page_of_workloads(call, lister, &page).await?
         }
         Store::Configuration(store) => {
             let (objects, version) = configuration(call, store, &selector).await?;
@@ -61,13 +67,39 @@ pub async fn list(call: &Call) -> Result<Response, ApiError> {
             (objects.into_iter().map(|object| format.item(object)).collect(), version, rest)
         }
     };
-    let is_exact = params.text("resourceVersionMatch") == Some("Exact");
-    if let Some(wanted) = params.parsed::<u64>("resourceVersion")?.filter(|wanted| is_exact && *wanted != version.0) {
-        return Err(ApiError::Expired(format!("version {wanted} is not kept: list without resourceVersionMatch")));
-    }
+    check_exact_version(call, version)?;
     let list = page.list("", version, items, rest);
-    let metadata: ListMetadata = list.metadata;
-    call.api.compute(move || format.list(&metadata, &list.items)).await
+    call.api.compute(move || format.list(&list.metadata, &list.items)).await
+}
+
+/// Rejects a request for exactly another version than this one.
+fn check_exact_version(call: &Call, version: LogIndex) -> Result<(), ApiError> {
+    let is_exact = call.params.text("resourceVersionMatch") == Some("Exact");
+    match call.params.parsed::<u64>("resourceVersion")?.filter(|wanted| is_exact && *wanted != version.0) {
+        Some(wanted) => {
+            Err(ApiError::Expired(format!("version {wanted} is not kept: list without resourceVersionMatch")))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Lists all selected objects of workloads. They are converted as the client reads them, because the text of a long
+/// list has hundreds of megabytes.
+async fn whole_list(call: &Call, lister: Lister) -> Result<Response, ApiError> {
+    let filter = workloads::filter(call, lister.projection, &lister.selector);
+    let (copies, version) = read_all(&call.api, filter, call.params.consistency()?).await?;
+    check_exact_version(call, version)?;
+    let (api, format) = (call.api.clone(), lister.format);
+    // One part at a time: a part that is made ahead would hold its permit for as long as the client does not read.
+    let parts = stream::iter(copies).chunks(BATCH_SIZE).then(move |copies| {
+        let (api, lister) = (api.clone(), lister.clone());
+        let convert = move || {
+            let copies = prefetching(&copies, |copy| &copy.workload);
+            copies.flat_map(|copy| lister.items(copy)).collect::<Vec<_>>().join(",")
+        };
+        async move { api.compute(convert).await }
+    });
+    Ok(format.streamed_list(&ListMetadata { resource_version: version.to_string(), ..ListMetadata::default() }, parts))
 }
 
 /// Returns the selected objects of a kind without namespaces, and their version.
@@ -137,17 +169,13 @@ impl Lister {
 }
 
 /// Reads a page. It ends after a workload, so a page of pods or events may exceed its limit.
-async fn of_workloads(
+async fn page_of_workloads(
     call: &Call,
     lister: Lister,
     page: &Page,
 ) -> Result<(Vec<String>, LogIndex, Option<Remainder>), ApiError> {
     let (api, consistency) = (&call.api, call.params.consistency()?);
     let filter = workloads::filter(call, lister.projection, &lister.selector);
-    if page.is_whole() {
-        let (copies, version) = read_all(api, filter, consistency).await?;
-        return api.compute(move || (copies.iter().flat_map(|copy| lister.items(copy)).collect(), version, None)).await;
-    }
     let is_counted = lister.projection == Projection::Workload && lister.selector.is_empty() && filter.tenant.is_none();
     let (mut after, mut items, mut first_version) = (page.parse_after(parse_key)?, vec![], None);
     // A selector may match few of many workloads. Clients go on after a short page.

@@ -11,10 +11,11 @@
 //! open, and keeps the latest changes, until a watch begins or the load ends.
 
 mod batch;
+mod buffer;
 mod event;
 mod load;
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
@@ -28,6 +29,7 @@ use super::archive::{self, FoundWorkload};
 use super::errors::ApiError;
 use super::reasons::Reasons;
 use batch::{ChangeBatch, Entries};
+use buffer::EventBuffer;
 use coordinator::handle::{Changes, Consistency, Handle, View};
 use event::EventKind;
 pub use event::WorkloadEvent;
@@ -38,9 +40,6 @@ use load::Load;
 const BATCH: Duration = Duration::from_millis(5);
 /// The time after which a batch that stays open is looked at again.
 const OPEN_BATCH: Duration = Duration::from_millis(50);
-
-/// The most events by which the buffer grows for entries that change many workloads.
-const MAX_EXTRA: usize = 4 * protocol::api::MAX_LIST_ITEMS;
 
 /// An open batch keeps this many times as many changes as the buffer keeps events. A workload's changes in one batch
 /// make one event.
@@ -62,17 +61,6 @@ pub struct Ring {
     new_watch: Arc<Notify>,
     limit: usize,
     _task: DropGuard,
-}
-
-#[derive(Debug, Default)]
-struct EventBuffer {
-    /// All events after this version are in the buffer.
-    floor: LogIndex,
-    /// All events up to this version are known.
-    head: LogIndex,
-    events: VecDeque<Arc<WorkloadEvent>>,
-    /// By how many events it may exceed its limit, since entries have changed many workloads.
-    extra: usize,
 }
 
 impl Ring {
@@ -131,36 +119,10 @@ impl Ring {
     fn publish(&self, update: Update) {
         let mut buffer = self.buffer.lock().unwrap_or_else(PoisonError::into_inner);
         match update {
-            Update::Begin(at) => *buffer = EventBuffer { floor: at, head: at, ..EventBuffer::default() },
-            Update::Batch { after, events, head } => {
-                if after > buffer.head {
-                    // A watch at the last dropped entry may have seen only some of its events.
-                    *buffer = EventBuffer { floor: LogIndex(after.0 + 1), ..EventBuffer::default() };
-                }
-                // A list or a large plan can have more events than the limit, and must not end all watches.
-                if events.len() > self.limit / 2 && events.iter().any(|event| event.is_shared) {
-                    buffer.extra = buffer.extra.max(4 * events.len()).min(MAX_EXTRA);
-                }
-                buffer.events.extend(events);
-                buffer.head = buffer.head.max(head);
-                while buffer.events.len() > self.limit + buffer.extra {
-                    buffer.drop_oldest();
-                }
-            }
+            Update::Begin(at) => *buffer = EventBuffer::beginning_at(at),
+            Update::Batch { after, events, head } => buffer.append(after, events, head, self.limit),
         }
         self.head.send_replace(Some(buffer.head));
-    }
-}
-
-impl EventBuffer {
-    /// Removes the events of the oldest log entry.
-    fn drop_oldest(&mut self) {
-        let Some((oldest, is_shared)) = self.events.front().map(|e| (e.position, e.is_shared)) else { return };
-        let count = self.events.iter().take_while(|e| e.position == oldest).count();
-        self.events.drain(..count);
-        // If an entry caused several events, a watch that saw only some of them can't continue from
-        // it.
-        self.floor = LogIndex(oldest.0 + u64::from(is_shared || count > 1));
     }
 }
 

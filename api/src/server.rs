@@ -253,6 +253,17 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn many_clients_connect_while_the_server_is_busy() {
+        let (address, stop, task) = start(ConnectionLimits::default()).await;
+        assert!(response(&mut TcpStream::connect(address).await.unwrap()).await.ends_with("hello"));
+        // These calls block the server's thread, so it accepts none of them.
+        let connect = |_| std::net::TcpStream::connect_timeout(&address, Duration::from_secs(5));
+        (0..300).map(connect).collect::<Result<Vec<_>, _>>().unwrap();
+        stop.cancel();
+        task.await.unwrap();
+    }
+
+    #[tokio::test]
     async fn idle_connections_and_slow_requests_are_closed() {
         let idle = Duration::from_millis(200);
         let (address, stop, task) = start(ConnectionLimits { idle, ..ConnectionLimits::default() }).await;

@@ -12,7 +12,7 @@ use crate::raft::wire::RaftEntry;
 /// How many messages are read from disk in one step. Raft would read hundreds at once, and delay its heartbeats.
 const READS_PER_STEP: u32 = 4;
 /// An estimate of an entry's other fields, because Raft's limit on messages counts the encoded size.
-const FIELD_BYTES: u64 = 16;
+const USUAL_FIELD_BYTES: u64 = 16;
 
 /// Raft's reads from disk in the current step. Its interface takes no mutable reference, and knows no disk errors.
 #[derive(Default)]
@@ -75,7 +75,7 @@ impl Store {
         let (first_cached, mut bytes) = (self.first_cached(), 0);
         let mut fits = |entry: &Entry| {
             let is_first = bytes == 0;
-            bytes += size(entry) + FIELD_BYTES;
+            bytes += size(entry) + USUAL_FIELD_BYTES;
             is_first || bytes <= max_bytes
         };
         let (mut entries, evicted) = (vec![], indices.start..indices.end.min(first_cached));

@@ -22,7 +22,7 @@ pub(super) type LogTable<'t> = Table<'t, u64, &'static [u8]>;
 /// it, so this leaves room for the page's header.
 const MAX_RUN_BYTES: u64 = 256 * 1024 - 128;
 /// The maximum size of an encoded entry's other fields.
-const FIELD_BYTES: u64 = 32;
+const MAX_FIELD_BYTES: u64 = 32;
 
 /// Consecutive entries.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
@@ -79,7 +79,7 @@ impl EntryRuns {
     ) -> Result<(), PersistError> {
         let (mut run, mut bytes) = (Vec::with_capacity(entries.size_hint().0), 0);
         for entry in entries {
-            let more = super::size(entry) + FIELD_BYTES;
+            let more = super::size(entry) + MAX_FIELD_BYTES;
             if bytes + more > MAX_RUN_BYTES {
                 self.seal(log, &mut run)?;
                 bytes = 0;

@@ -1,12 +1,17 @@
 //! The two runtimes of a coordinator. The API has its own, so that Raft's messages never wait behind the requests of
 //! a thousand clients.
+//!
+//! A busy thread must serve requests in their order. Tokio has two queues: the thread's own, for sockets that are
+//! ready, and a shared one, for tasks that the core has answered. By default the backlog builds up in these, where some
+//! requests overtake it and others wait for it twice. Here both stay short, and the backlog waits in the kernel.
 
 use tokio::runtime::{Builder, Runtime};
 
-/// The most sockets that a thread takes from the system at once. The others wait there, in the order in which they
-/// became ready. By default Tokio takes more than fit a thread's queue, and those that overflow it wait twice as long.
-/// It asks again after 61 tasks, and a request runs twice: when it arrives, and when it is answered.
-const SOCKETS_AT_ONCE: usize = 32;
+/// The two queues take turns.
+const SHARED_QUEUE_INTERVAL: u32 = 2;
+/// The most ready sockets that a thread takes from the kernel at once. It must serve them before it asks again, which
+/// is after 30 turns of its own queue at the earliest, and a request takes two of them.
+const SOCKETS_AT_ONCE: usize = 12;
 
 /// Creates a runtime. It leaves one core to the thread that owns the replica.
 pub fn for_coordinator(name: &str) -> std::io::Result<Runtime> {
@@ -15,7 +20,8 @@ pub fn for_coordinator(name: &str) -> std::io::Result<Runtime> {
 
 fn with_threads(name: &str, threads: usize) -> std::io::Result<Runtime> {
     let mut builder = Builder::new_multi_thread();
-    builder.worker_threads(threads).thread_name(name).max_io_events_per_tick(SOCKETS_AT_ONCE).enable_all().build()
+    builder.global_queue_interval(SHARED_QUEUE_INTERVAL).max_io_events_per_tick(SOCKETS_AT_ONCE);
+    builder.worker_threads(threads).thread_name(name).enable_all().build()
 }
 
 #[cfg(test)]

@@ -42,7 +42,7 @@ pub(super) fn of(
         Component::Kwok => kwok(list, files, ports),
         Component::CoreDns => list.set("conf", files.at("Corefile")),
         Component::KubeRay => kuberay(list, files, ports),
-        Component::SparkOperator => spark_operator(list, files, ports),
+        Component::SparkOperator => spark_operator(list, settings, files, ports),
         // The components of the real node have their own command lines.
         Component::NodeNetwork | Component::Node | Component::Containerd => list,
         Component::Kubelet | Component::KubeProxy => list,
@@ -160,10 +160,13 @@ fn kuberay(list: ArgumentList, files: &Files, ports: Ports) -> ArgumentList {
         .set("use-kubernetes-proxy", "true")
 }
 
-fn spark_operator(list: ArgumentList, files: &Files, ports: Ports) -> ArgumentList {
+fn spark_operator(list: ArgumentList, settings: &Settings, files: &Files, ports: Ports) -> ArgumentList {
     ArgumentList(list.0.into_iter().chain(["controller".into(), "start".into()]).collect())
         .set("kubeconfig", files.kubeconfig_of(Component::SparkOperator))
         .set("namespaces", "")
+        // It reports that it is ready before it has filled its caches, and by default exits if that
+        // takes 30 seconds. No kubelet restarts it here.
+        .set("cache-sync-timeout", format!("{}s", settings.patience.as_secs()))
         .set("health-probe-bind-address", format!("127.0.0.1:{}", ports.spark_operator))
         .set("enable-metrics", "false")
         .set("leader-election", "false")

@@ -25,7 +25,7 @@ use rustix::process::Signal;
 use crate::build::{Binaries, BuildError};
 use crate::client::{self, ClientError};
 use crate::node::{self, Link, NodeError, NodeSettings};
-use crate::process::{Process, Program, tail};
+use crate::process::{Process, ProcessRecord, Program, tail};
 pub use audit::AuditEntry;
 pub use credentials::CredentialsError;
 use credentials::Files;
@@ -223,6 +223,13 @@ impl ControlPlane {
     /// Returns the process of a component, if it runs.
     pub fn process(&self, component: Component) -> Option<&Process> {
         self.processes.get(&component)
+    }
+
+    /// Describes the first component that has ended by itself, with the end of its log.
+    pub fn crash(&self) -> Option<String> {
+        let has_ended = |process: &&Process| !process.record().is_some_and(ProcessRecord::exists);
+        let program = self.processes.values().find(has_ended)?.program();
+        Some(format!("{} has ended; the end of its log:\n{}", program.name, tail(&program.log())))
     }
 
     /// Returns the IDs of its processes.

@@ -6,6 +6,7 @@ use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use rustix::process::Signal;
 use testbed::process::{Lifetime, ProcessRecord, Program};
 use testbed::{Component, ControlPlane, Settings, StartError, make_namespace};
 
@@ -28,6 +29,11 @@ pub async fn api_server(env: &TestEnvironment) -> anyhow::Result<()> {
     ensure!(response.is_err(), "a stalled API server answers: {response:?}");
     plane.resume(Component::ApiServer);
     ensure!(has_namespace(&client, "kept").await?);
+
+    ensure!(plane.crash().is_none(), "{:?}", plane.crash());
+    plane.process(Component::ApiServer).context("it runs")?.signal(Signal::KILL);
+    let crash = until("the crash is noticed", async || Ok(plane.crash())).await?;
+    ensure!(crash.starts_with("kube-apiserver has ended"), "{crash}");
 
     // Kills all components, and then restarts them from the folder with other ports but the same
     // data.

@@ -74,7 +74,7 @@ pub fn frameworks(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
         Ok(cli(&["why", "batch"])?.with_code(0)?.out.contains("\"answer\" not found").then_some(()))
     })?;
     runtime.block_on(make_answer(&planes[0].client()))?;
-    let scene = Scenario { federation: &federation, cli: &cli, began };
+    let scene = Scenario { federation: &federation, plane: &planes[0], cli: &cli, began };
     std::thread::scope(|threads| {
         // The page is available before all of Ray has started, and gone after the job has ended.
         let page = threads.spawn(|| dashboard::visit(test_env, &servers, "ray", "/api/version", WHOLE));
@@ -147,6 +147,7 @@ fn an_image_that_nobody_has(
 
 struct Scenario<'a, F> {
     federation: &'a Federation<'a>,
+    plane: &'a ControlPlane,
     cli: &'a F,
     began: Instant,
 }
@@ -157,6 +158,9 @@ impl<F: Fn(&[&str]) -> anyhow::Result<CommandResult>> Scenario<'_, F> {
     fn succeeds(&self, name: &str, says: &[&str], mut follower: Program) -> anyhow::Result<()> {
         let waits = WHOLE.saturating_sub(self.began.elapsed());
         let ended = wait_for(&format!("the end of {name}"), waits, || {
+            if let Some(crash) = self.plane.crash() {
+                bail!("{crash}");
+            }
             let workload = self.federation.api.workloads()?.remove(name).context("it is not there")?;
             match &*phase(&workload) {
                 "Succeeded" => Ok(Some(workload)),
@@ -164,9 +168,9 @@ impl<F: Fn(&[&str]) -> anyhow::Result<CommandResult>> Scenario<'_, F> {
                 _ => Ok(None),
             }
         });
-        let ended = ended.with_context(|| {
+        let ended = ended.map_err(|error| {
             let response = |words: &[&str]| (self.cli)(words).map(|ran| ran.out).unwrap_or_default();
-            format!("{}\nIts log:\n{}", response(&["describe", name]), response(&["logs", name]))
+            anyhow::anyhow!("{error:#}\n{}\nIts log:\n{}", response(&["describe", name]), response(&["logs", name]))
         })?;
         let attempts = ended["status"]["attempts"].as_array().cloned().unwrap_or_default();
         ensure!(attempts.len() == 1 && text(&attempts[0]["cluster"]) == CLUSTERS[0], "{ended:#}");

@@ -5,7 +5,7 @@ use protocol::control::AttemptState;
 use protocol::errors::FailureClass;
 use protocol::ids::GroupName;
 use protocol::workload::Framework;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::failure::{self, DEADLINE_EXCEEDED};
 use super::kinds::Kind;
@@ -43,6 +43,10 @@ pub(super) fn of(manifests: &Manifests, objects: &AttemptObjects) -> Progress {
     };
     if let Some(state) = ended {
         return Progress::Ended(state);
+    }
+    if let Some(waiting_for) = silent_operator(manifests, objects) {
+        // An operator that is only slow may be creating pods right now, so the attempt doesn't fail.
+        return Progress::Starting { waiting_for, stuck: None };
     }
     let mut missing = vec![];
     let mut stuck = None;
@@ -86,6 +90,23 @@ pub(super) fn of(manifests: &Manifests, objects: &AttemptObjects) -> Progress {
             }
         }
     }
+}
+
+/// Names the operator of an attempt if it has neither written a status nor created a pod.
+fn silent_operator(manifests: &Manifests, objects: &AttemptObjects) -> Option<String> {
+    let owner = manifests.owners().next().filter(|_| objects.pods.is_empty())?;
+    let operator = match owner.kind {
+        Kind::RayJob => "KubeRay",
+        Kind::SparkApplication => "the Spark operator",
+        _ => return None,
+    };
+    let status = objects.owner(owner.kind, &owner.name).and_then(|owner| owner["status"].as_object());
+    status.is_none_or(Map::is_empty).then(|| {
+        let (kind, name, namespace) = (owner.kind, &owner.name, &manifests.namespace);
+        format!(
+            "{operator} to act on {kind} {name} (if this lasts, check that it runs and watches namespace {namespace})"
+        )
+    })
 }
 
 /// Returns a pod that has a node and does not start, although its status gives no reason.

@@ -270,6 +270,23 @@ fn spark() -> LaunchOrder {
 }
 
 #[test]
+fn an_operator_that_does_nothing_is_named() {
+    let waits =
+        |manifests: &Manifests, status: Value| match progress::of(manifests, &objects(manifests, vec![], status)) {
+            Progress::Starting { waiting_for, stuck: None } => waiting_for,
+            other => panic!("{other:?}"),
+        };
+    for (manifests, begins) in
+        [(ray(), "KubeRay to act on RayJob b-"), (made(spark()), "the Spark operator to act on SparkApplication b-")]
+    {
+        let text = waits(&manifests, Value::Null);
+        assert!(text.starts_with(begins) && text.ends_with("watches namespace a)"), "{text}");
+        assert!(waits(&manifests, json!({"observedGeneration": 1})).starts_with("0 of 1 "));
+    }
+    assert!(waits(&batch(1), Value::Null).starts_with("0 of 1 workers up"));
+}
+
+#[test]
 fn a_spark_application_ends_as_its_driver_does() {
     let spark = made(spark());
     let state = |name: &str| json!({"applicationState": {"state": name, "errorMessage": "it said"}});

@@ -54,7 +54,7 @@ use crate::{demo, dev, roles};
 pub fn runtime(command: &Command) -> anyhow::Result<tokio::runtime::Runtime> {
     use tokio::runtime::Builder;
     let mut builder = match command {
-        Command::Coordinator(_) => return Ok(roles::runtime::for_coordinator("transport")?),
+        Command::Coordinator(_) => return Ok(roles::runtime::for_transport()?),
         Command::Dev(_) | Command::Demo(_) | Command::Agent(_) => Builder::new_multi_thread(),
         _ => Builder::new_current_thread(),
     };

@@ -111,7 +111,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let (allowed_hosts, default_requests) = (args.allowed_hosts, args.default_requests);
     let listeners = api::Listeners { http, probes, allowed_hosts, default_requests, gate: gate.clone() };
     // A runtime can't be dropped within another, and this one is needed until the process ends.
-    let api_runtime = ManuallyDrop::new(runtime::for_coordinator("api").context("the threads of the API")?);
+    let api_runtime = ManuallyDrop::new(runtime::for_api().context("the threads of the API")?);
     let served = {
         let _entered = api_runtime.enter();
         api::serve_beside(&running, listeners)

@@ -7,20 +7,33 @@
 
 use tokio::runtime::{Builder, Runtime};
 
-/// The two queues take turns.
-const SHARED_QUEUE_INTERVAL: u32 = 2;
 /// The most ready sockets that a thread takes from the kernel at once. It must serve them before it asks again, which
 /// is after 30 turns of its own queue at the earliest, and a request takes two of them.
 const SOCKETS_AT_ONCE: usize = 12;
+/// More turns than the requests of these sockets take.
+const API_SHARED_INTERVAL: u32 = 61;
 
-/// Creates a runtime. It leaves one core to the thread that owns the replica.
-pub fn for_coordinator(name: &str) -> std::io::Result<Runtime> {
-    with_threads(name, std::thread::available_parallelism().map_or(1, |cores| (cores.get() - 1).max(1)))
+/// Creates the runtime for Raft's messages and the agents. Its two queues take turns.
+pub fn for_transport() -> std::io::Result<Runtime> {
+    build("transport", threads(), 2)
 }
 
-fn with_threads(name: &str, threads: usize) -> std::io::Result<Runtime> {
+/// Creates the runtime of the API. A thread turns to the shared queue when its own is empty, and sends the responses
+/// in one burst. If they alternate with requests, each wakes its client and each request the core, which costs a tenth
+/// of the throughput.
+pub fn for_api() -> std::io::Result<Runtime> {
+    build("api", threads(), API_SHARED_INTERVAL)
+}
+
+/// Returns a number of threads that leaves one core to the thread that owns the replica.
+fn threads() -> usize {
+    std::thread::available_parallelism().map_or(1, |cores| (cores.get() - 1).max(1))
+}
+
+/// Creates a runtime. While a thread's own queue has tasks, the shared one gets one of `shared_interval` turns.
+fn build(name: &str, threads: usize, shared_interval: u32) -> std::io::Result<Runtime> {
     let mut builder = Builder::new_multi_thread();
-    builder.global_queue_interval(SHARED_QUEUE_INTERVAL).max_io_events_per_tick(SOCKETS_AT_ONCE);
+    builder.global_queue_interval(shared_interval).max_io_events_per_tick(SOCKETS_AT_ONCE);
     builder.worker_threads(threads).thread_name(name).enable_all().build()
 }
 
@@ -33,10 +46,14 @@ mod tests {
 
     use super::*;
 
+    fn api_thread() -> Runtime {
+        build("test", 1, API_SHARED_INTERVAL).unwrap()
+    }
+
     #[test]
     fn a_busy_thread_serves_sockets_nearly_in_the_order_of_their_requests() {
         const CLIENTS: usize = 400;
-        let (runtime, (waiting, waits), (serving, served)) = (with_threads("test", 1).unwrap(), channel(), channel());
+        let (runtime, (waiting, waits), (serving, served)) = (api_thread(), channel(), channel());
         let connect = |number: usize| {
             let ((client, server), waiting, serving) = (UnixStream::pair().unwrap(), waiting.clone(), serving.clone());
             server.set_nonblocking(true).unwrap();

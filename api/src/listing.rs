@@ -39,13 +39,12 @@ async fn list_or_watch(api: Api, namespace: Option<Namespace>, params: Params) -
     let consistency = params.consistency()?;
     if !params.switch("watch")? {
         let page = Page::from_params(&params, list_name(&filter))?;
-        let list = if page.is_whole() {
-            let (copies, version) = read_all(&api, filter, consistency).await?;
-            page.list(KIND, version, objects(&copies), None)
-        } else {
-            read_page(&api, &filter, &page, consistency).await?
-        };
-        return Ok(Json(list).into_response());
+        if !page.is_whole() {
+            return Ok(Json(read_page(&api, &filter, &page, consistency).await?).into_response());
+        }
+        let (copies, version) = read_all(&api, filter, consistency).await?;
+        let respond = move |copies: &[_]| Json(page.list(KIND, version, objects(copies), None)).into_response();
+        return convert(&api, copies, respond).await;
     }
     if params.text("continue").is_some() {
         return Err(ApiError::Malformed(
@@ -60,7 +59,8 @@ async fn list_or_watch(api: Api, namespace: Option<Namespace>, params: Params) -
         Some(version) => WatchStart::After(LogIndex(version)),
         None => {
             let (copies, version) = read_all(&api, filter.clone(), consistency).await?;
-            let mut lines: String = copies.iter().map(|s| watch::line("ADDED", &s.object()).to_string()).collect();
+            let added = |copy: &WorkloadCopy| watch::line("ADDED", &copy.object()).to_string();
+            let mut lines: String = convert(&api, copies, move |copies| copies.iter().map(added).collect()).await?;
             lines.push_str(&format.bookmark(version));
             WatchStart::With(lines, version)
         }
@@ -69,6 +69,15 @@ async fn list_or_watch(api: Api, namespace: Option<Namespace>, params: Params) -
 }
 
 const KIND: &str = "WorkloadList";
+
+/// Converts workloads, on another thread if they are so many that other requests would wait for them.
+async fn convert<T: Send + 'static>(
+    api: &Api,
+    copies: Vec<WorkloadCopy>,
+    work: impl FnOnce(&[WorkloadCopy]) -> T + Send + 'static,
+) -> Result<T, ApiError> {
+    if copies.len() <= BATCH_SIZE { Ok(work(&copies)) } else { api.compute(move || work(&copies)).await }
+}
 
 fn objects(copies: &[WorkloadCopy]) -> Vec<WorkloadObject> {
     copies.iter().map(WorkloadCopy::object).collect()

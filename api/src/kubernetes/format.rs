@@ -109,7 +109,9 @@ impl Format {
 
     /// Returns a list of such items.
     pub(super) fn list(self, metadata: &ListMetadata, items: &[String]) -> Response {
-        json_response(StatusCode::OK, [&self.start_of_list(metadata), &items.join(","), END_OF_LIST].concat())
+        let start = self.start_of_list(metadata);
+        let items = items.iter().flat_map(|item| [",", item]).skip(1);
+        json_response(StatusCode::OK, Vec::from_iter([&*start].into_iter().chain(items).chain([END_OF_LIST])).concat())
     }
 
     /// Returns a list whose items are made while it is sent. Each part has any number of them, with commas in between.

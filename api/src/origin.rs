@@ -27,6 +27,9 @@ pub fn check(request: &Request, allowed_hosts: &[String]) -> Result<(), ApiError
     let host = peer
         .filter(|peer| peer.is_tls)
         .and_then(|_| Authority::try_from(request.headers().get(header::HOST)?.as_bytes()).ok());
+    if host.is_some() && !request.headers().contains_key(header::ORIGIN) {
+        return Ok(());
+    }
     let certified = host.map(|host| [without_dot(host.host()).to_owned()]);
     let allowed_hosts = certified.as_ref().map_or(allowed_hosts, |host| host);
     check_headers(

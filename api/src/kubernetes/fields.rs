@@ -202,10 +202,10 @@ fn remove(value: &mut Value, path: &[String]) {
     }
 }
 
-fn leaves(object: &Value) -> FieldSet {
-    fn add<'a>(value: &'a Value, path: &mut Vec<&'a str>, all: &mut FieldSet) {
+fn leaves(object: &Value) -> Vec<FieldPath> {
+    fn add<'a>(value: &'a Value, path: &mut Vec<&'a str>, all: &mut Vec<FieldPath>) {
         let Some(fields) = value.as_object().filter(|fields| !fields.is_empty()) else {
-            all.insert(path.iter().copied().map(str::to_owned).collect());
+            all.push(path.iter().copied().map(str::to_owned).collect());
             return;
         };
         for (name, field) in fields {
@@ -214,10 +214,11 @@ fn leaves(object: &Value) -> FieldSet {
             path.pop();
         }
     }
-    let mut all = FieldSet::new();
+    let (mut all, mut path) = (Vec::with_capacity(16), Vec::with_capacity(8));
     for root in MANAGED {
         if let Some(value) = at(object, root).filter(|value| !value.as_object().is_some_and(Map::is_empty)) {
-            add(value, &mut root.to_vec(), &mut all);
+            root.clone_into(&mut path);
+            add(value, &mut path, &mut all);
         }
     }
     all

@@ -72,12 +72,15 @@ impl Stored {
 pub async fn create(
     call: &Call,
     projection: Projection,
-    new: &Value,
+    new: Value,
     spec: Option<Box<WorkloadSpec>>,
     client: ClientMetadata,
 ) -> Result<(Stored, Vec<String>), ApiError> {
-    let name = name_of(new);
-    let entry = Box::new(spec.map_or_else(|| workload(call, projection, new), |spec| named(call, name, *spec))?.into());
+    let name = &name_of(&new).to_owned();
+    let entry =
+        Box::new(spec.map_or_else(|| workload(call, projection, &new), |spec| named(call, name, *spec))?.into());
+    // The next request reuses this memory while it is still in the CPU's cache.
+    drop(new);
     let key = key(call, name).ok_or_else(|| call.kind.not_found(name))?;
     let created = create_one(&call.api, entry, key.namespace, Some(client), call.dry_run).await;
     let Created { shown, warnings, .. } = created.map_err(|error| match error {

@@ -142,6 +142,7 @@ async fn write(
 ) -> Result<Written, ApiError> {
     let before = current.map_or(&Value::Null, |(object, _)| object);
     let Prepared { client, spec, mut warnings } = prepare(call, before, &mut new, applied)?;
+    let unstored = call.dry_run.is_on().then(|| new.clone());
     let stored = match (call.kind.store, current) {
         (Store::Configuration(store), _) => {
             Box::pin(store.put(call, current.map(|(object, _)| object), &new, client)).await.map(Stored::Json)
@@ -150,19 +151,19 @@ async fn write(
             Box::pin(workloads::update(call, projection, (before, copy), &new, client)).await
         }
         (Store::Workloads(projection), _) => {
-            workloads::create(call, projection, &new, spec, client).await.map(|(object, more)| {
+            workloads::create(call, projection, new, spec, client).await.map(|(object, more)| {
                 warnings.extend(more);
                 object
             })
         }
     };
-    let mut object = match stored {
+    let mut object = match (stored, unstored) {
         // Flux creates nothing until all its dry runs have passed, so it could never add a pool with its first user.
-        Err(error) if call.dry_run.is_on() && lacks_only_its_pool(call, &new, &error).await? => {
+        (Err(error), Some(new)) if lacks_only_its_pool(call, &new, &error).await? => {
             warnings.push(format!("{error}; this fails unless that pool is created first"));
             Stored::Json(new)
         }
-        stored => stored?,
+        (stored, _) => stored?,
     };
     // `kubectl diff` and Flux compare a dry run's result with the object, so only the change may differ.
     if call.dry_run.is_on() {

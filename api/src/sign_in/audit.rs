@@ -88,7 +88,7 @@ impl<'a> Entry<'a> {
 
     pub fn finish(mut self, response: &Response) {
         self.event.code = response.status().as_u16();
-        self.event.reason = response.extensions().get::<Refused>().map(|refused| shortened(&refused.0));
+        self.event.reason = response.extensions().get::<Refused>().map(|refused| shortened(refused.0.clone()));
     }
 }
 
@@ -107,10 +107,10 @@ impl Drop for Entry<'_> {
             notes.objects.push((std::mem::take(&mut self.event.object), None));
         }
         self.event.time = humantime::format_rfc3339_millis(self.at).to_string();
-        self.event.action =
-            self.route.map_or_else(|| "unknown".into(), |route| format!("{} {}", route.verb, route.kind));
-        let line = |(object, code): (String, Option<u16>)| {
-            let code = code.unwrap_or(self.event.code);
+        self.event.action = self.route.map_or_else(|| "unknown".into(), |route| [route.verb, route.kind].join(" "));
+        let events = std::iter::repeat_n(std::mem::take(&mut self.event), notes.objects.len());
+        let line = |((object, code), event): ((String, Option<u16>), AuditEvent)| {
+            let code = code.unwrap_or(event.code);
             let outcome = match code {
                 _ if is_refusal(code) => "refused",
                 _ if notes.is_dry_run => "dry run",
@@ -118,9 +118,9 @@ impl Drop for Entry<'_> {
                 CLIENT_LEFT | 500.. => "unknown",
                 _ => "failed",
             };
-            AuditEvent { object: shortened(&object), outcome: outcome.into(), code, ..self.event.clone() }
+            AuditEvent { object: shortened(object), outcome: outcome.into(), code, ..event }
         };
-        self.gate.audit.write(notes.objects.into_iter().map(line).collect());
+        self.gate.audit.write(notes.objects.into_iter().zip(events).map(line).collect());
     }
 }
 
@@ -128,8 +128,9 @@ fn is_refusal(code: u16) -> bool {
     matches!(code, 401 | 403 | 429)
 }
 
-fn shortened(text: &str) -> String {
-    text[..text.char_indices().nth(MAX_TEXT).map_or(text.len(), |(at, _)| at)].to_owned()
+fn shortened(text: String) -> String {
+    // A long text is copied, so that its memory is free while the line waits for the disk.
+    if text.len() <= MAX_TEXT { text } else { text.chars().take(MAX_TEXT).collect() }
 }
 
 /// `GET /audit?user=&since=1d&limit=`: the latest events of this replica, oldest first.

@@ -39,7 +39,7 @@ pub(super) fn authorize(
         Needs::InNamespace(role) => (role, namespace.map_or(Target::Everything, Target::PartOf)),
         Needs::Everywhere(role) => (role, Target::Everything),
     };
-    Ok(rights.check(&format!("{} {}", route.verb, route.kind), role, target, pools)?)
+    Ok(rights.check(&[route.verb, route.kind].join(" "), role, target, pools)?)
 }
 
 /// Runs a request if its sender may send it.

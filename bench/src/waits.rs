@@ -4,12 +4,12 @@
 //!
 //! Pools reserve what they use on average, nine tenths of the fleet in all. Jobs declare
 //! checkpoints every 30 minutes, and no run time unless stated. The planner's results include the
-//! work that is repeated after preemption: 17,749 GPU-hours, 2% of the fleet's capacity in the
-//! trace's 125 days. With the queue order `Submitted` the mean wait exceeds that of best-fit (652 h
-//! to 463 h), because a fleet that is overloaded for months favors whoever lets small jobs pass.
+//! work that is repeated after preemption. With the queue order `Submitted` the mean wait exceeds
+//! that of best-fit, because a fleet that is overloaded for months favors whoever lets small jobs
+//! pass.
 //! Baselines know no pools, so their `least_of_entitlement` is what a pool gets without any
 //! guarantee. Results of pools with large gangs vary by a few hundredths between builds. A run of
-//! the planner takes two to twelve minutes, the baselines take seconds.
+//! the planner takes one to four minutes, the baselines take seconds.
 
 use std::path::Path;
 use std::time::Instant;

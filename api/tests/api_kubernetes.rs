@@ -29,9 +29,12 @@ async fn get(api: &Served, path: &str) -> Value {
     api.ask("GET", path, &[KUBECTL], "").await.json()
 }
 
+async fn merge(api: &Served, path: &str, patch: &Value) -> Answer {
+    api.ask("PATCH", path, &[KUBECTL, ("content-type", "application/merge-patch+json")], &patch.to_string()).await
+}
+
 async fn label(api: &Served, path: &str) -> Answer {
-    let headers = [KUBECTL, ("content-type", "application/merge-patch+json")];
-    api.ask("PATCH", path, &headers, r#"{"metadata": {"labels": {"team": "x"}}}"#).await
+    merge(api, path, &json!({"metadata": {"labels": {"team": "x"}}})).await
 }
 
 #[tokio::test]
@@ -170,5 +173,13 @@ async fn a_list_of_several_parts_has_each_selected_object_once() {
         let names = list["items"].as_array().unwrap().iter().map(|item| item["metadata"]["name"].as_str().unwrap());
         let expected = (0..1_300).filter(|number| hundreds.contains(&(number / 100))).map(|n| format!("w{n:04}"));
         assert!(expected.eq(names), "{selector}");
+    }
+    // Other programs get a long list, and the first events of a watch, from another thread.
+    let expected = Vec::from_iter((0..1_300).map(|number| json!(format!("w{number:04}"))));
+    let list = api.get(WORKLOADS).await.json();
+    assert!(list["items"].as_array().unwrap().iter().map(|item| &item["metadata"]["name"]).eq(&expected));
+    let mut watch = api.stream(&format!("{WORKLOADS}?watch=true")).await;
+    for name in expected {
+        assert_eq!(watch.event().await.unwrap()["object"]["metadata"]["name"], name);
     }
 }

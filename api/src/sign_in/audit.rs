@@ -88,7 +88,7 @@ impl<'a> Entry<'a> {
 
     pub fn finish(mut self, response: &Response) {
         self.event.code = response.status().as_u16();
-        self.event.reason = response.extensions().get::<Refused>().map(|refused| shortened(refused.0.clone()));
+        self.event.reason = response.extensions().get::<Refused>().map(|refused| shortened(&refused.0));
     }
 }
 
@@ -128,9 +128,9 @@ fn is_refusal(code: u16) -> bool {
     matches!(code, 401 | 403 | 429)
 }
 
-fn shortened(text: String) -> String {
+fn shortened(text: impl AsRef<str> + Into<String>) -> String {
     // A long text is copied, so that its memory is free while the line waits for the disk.
-    if text.len() <= MAX_TEXT { text } else { text.chars().take(MAX_TEXT).collect() }
+    if text.as_ref().len() <= MAX_TEXT { text.into() } else { text.as_ref().chars().take(MAX_TEXT).collect() }
 }
 
 /// `GET /audit?user=&since=1d&limit=`: the latest events of this replica, oldest first.

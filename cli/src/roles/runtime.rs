@@ -20,7 +20,7 @@ pub fn for_transport() -> std::io::Result<Runtime> {
 
 /// Creates the runtime of the API. A thread turns to the shared queue when its own is empty, and sends the responses
 /// in one burst. If they alternate with requests, each wakes its client and each request the core, which costs a tenth
-/// of the throughput.
+/// of the thread's CPU time.
 pub fn for_api() -> std::io::Result<Runtime> {
     build("api", threads(), API_SHARED_INTERVAL)
 }

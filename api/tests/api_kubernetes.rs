@@ -183,3 +183,26 @@ async fn a_list_of_several_parts_has_each_selected_object_once() {
         assert_eq!(watch.event().await.unwrap()["object"]["metadata"]["name"], name);
     }
 }
+
+#[tokio::test]
+async fn each_line_of_an_ended_attempt_is_in_the_log_of_one_pod() {
+    const WORKERS: &str = "    - {name: workers, count: 2, cpu: 1, memory: 1Gi}\n";
+    let (core, api) = start(Settings::default()).await;
+    api.post_yaml(&(batch("a", 1, 1).replace("{count", "{name: first, count") + WORKERS)).await;
+    core.place().await;
+    let log = async |pod: &str| api.get(&format!("/api/v1/namespaces/default/pods/{pod}/log")).await;
+    core.set(|switches| switches.pods_are_gone = true);
+    log("a-1").await.failure(503, "ServiceUnavailable");
+
+    core.report("default/a", AttemptState::Succeeded).await;
+    let long = "x".repeat(300);
+    let whole =
+        format!("workers-1 | first-0 | {long}\nfirst-0 | {long}\n\nworkers-2 | a\nworkers-0 | b\nworkers-1 | c");
+    for size in [1, 7, whole.len()] {
+        core.set(|switches| switches.log = whole.as_bytes().chunks(size).map(|chunk| Ok(chunk.to_vec())).collect());
+        assert_eq!(log("a-0").await.body, format!("{long}\n\nworkers-2 | a\n"));
+        assert_eq!(log("a-1").await.body, "b\n");
+        assert_eq!(log("a-2").await.body, format!("first-0 | {long}\nc"));
+        assert_eq!(api.get("/logs/default/a").await.body, whole);
+    }
+}

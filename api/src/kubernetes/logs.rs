@@ -27,9 +27,10 @@ pub async fn get(call: &Call) -> Result<Response, ApiError> {
         return Err(ApiError::Malformed(format!("workload {} has no previous attempt", workload.key)));
     }
     let has_head = attempt.is_some_and(|attempt| attempt.placement.iter().any(|group| is_fixed(&group.group)));
-    // The first member has the main log, which is kept after the end.
-    let member = member_of(&call.name).filter(|(_, member)| call.kind.name == "Pod" && *member > 0);
-    let worker = member.map(|(_, member)| member - u32::from(has_head));
+    // The main log is that of Ray's head, Spark's driver or the only member.
+    let has_workers = has_head || attempt.is_some_and(|attempt| logs::workers(attempt) > 1);
+    let member = member_of(&call.name).filter(|_| call.kind.name == "Pod" && has_workers);
+    let worker = member.and_then(|(_, member)| member.checked_sub(u32::from(has_head)));
     let attempt: Option<AttemptNumber> = attempt.map(|attempt| attempt.number);
     let open = |follow| logs::read(api.clone(), workload.key.clone(), LogRequest { attempt, worker, follow });
     let skipped = match params.parsed::<usize>("tailLines")? {

@@ -57,6 +57,8 @@ pub struct Switches {
     pub reads: Vec<Duration>,
     /// The content of all logs.
     pub log: LogChunks,
+    /// Whether the logs of single workers are gone, as they are with their pods.
+    pub pods_are_gone: bool,
     /// The first data of a dashboard, before it echoes its input; `None` if the agent rejects
     /// connections.
     pub page: Option<&'static str>,
@@ -218,8 +220,9 @@ async fn serve(
                 switches.reads.push(cpu_time(ClockId::ThreadCPUTime) - began);
                 kept = plan.filter(|_| switches.keeps_plan);
             }
-            Request::Logs { chunks, .. } => {
-                let log = switches.log.clone();
+            Request::Logs { question, chunks } => {
+                let is_gone = switches.pods_are_gone && question.worker.is_some();
+                let log = if is_gone { vec![Err("its pod is gone".into())] } else { switches.log.clone() };
                 tokio::spawn(async move {
                     for chunk in log {
                         if chunks.send(chunk).await.is_err() {

@@ -48,6 +48,10 @@ pub fn daily_work(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     ann.line("wait pod/train-1 --for=condition=Ready --timeout=100s", 0)?;
     ann.line("logs train-1 --follow --limit-bytes 11", 0)?.prints("rank 1")?;
     ensure!(ann.line("logs train-1 --tail 1", 0)?.out == "rank 1\n");
+    ensure!(ann.line("logs train-0 --follow --limit-bytes 11", 0)?.out == "one\nrank 0\n");
+    // kubectl reads the pods in any order.
+    let last_lines = ann.line("logs -l tidewater.dev/workload=train --tail 1", 0)?.out;
+    ensure!(["rank 0\nrank 1\n", "rank 1\nrank 0\n"].contains(&&*last_lines), "{last_lines}");
     ann.line("describe pod train-0", 0)?.prints("Workload/train")?;
     ann.line("describe wl train", 0)?.prints("Normal  Running")?;
     ann.line("events --for workload/train", 0)?.prints("Bound")?;

@@ -78,7 +78,6 @@ pub fn frameworks(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     std::thread::scope(|threads| {
         // The page is available before all of Ray has started, and gone after the job has ended.
         let page = threads.spawn(|| dashboard::visit(test_env, &servers, "ray", "/api/version", WHOLE));
-        // These logs are read while the workloads run, because the kept logs don't include them.
         let worker = |name: &str, number: &str| cli(&["logs", "--follow", "--attempt", "1", "--worker", number, name]);
         let second = worker("batch", "1")?.with_code(0)?.out;
         ensure!(second.contains("w-1 is done") && !second.contains("w-0"), "the log of worker 1 is {second}");
@@ -86,6 +85,7 @@ pub fn frameworks(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
         for ((name, _, says), follower) in workloads().into_iter().zip(followers) {
             scene.succeeds(name, &says, follower)?;
         }
+        ensure!(worker("batch", "1")?.with_code(0)?.out == second, "the kept log of worker 1 differs");
         let response = page.join().map_err(|_| anyhow::anyhow!("the visit of Ray's dashboard panicked"))??;
         ensure!(response.contains("ray_version"), "Ray's dashboard says {response}");
         anyhow::Ok(())

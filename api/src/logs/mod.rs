@@ -1,5 +1,7 @@
 //! `GET /logs/{ns}/{name}`: streams the log of an attempt from the agent of its cluster as text.
 
+mod member_lines;
+
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
@@ -10,9 +12,10 @@ use engine::state::{Attempt, Workload};
 use futures_util::stream;
 use protocol::control::GroupPlacement;
 use protocol::ids::{AttemptNumber, WorkloadKey};
-use protocol::workload::is_fixed;
+use protocol::workload::{Framework, is_fixed};
 use tokio::sync::mpsc;
 
+use self::member_lines::MemberLines;
 use super::Api;
 use super::errors::ApiError;
 use super::params::Params;
@@ -21,13 +24,14 @@ use coordinator::handle::{Consistency, LogQuery};
 
 /// How often to check whether a queued workload has got its first attempt.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How long to wait for the first chunk before the response begins. Errors within this time get a
+/// How long to wait for the first chunk of a followed log before the response begins. Errors within this time get a
 /// proper HTTP status.
 const FIRST_CHUNK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The log that a request selects.
 enum LogSource {
-    Log(LogQuery),
+    /// A log, and for a member of a batch attempt that has run, its lines in the attempt's log.
+    Log(LogQuery, Option<MemberLines>),
     /// The workload waits for its first attempt.
     Pending,
     /// There is no such log, for this reason.
@@ -62,7 +66,10 @@ pub async fn get(
 /// Opens a log.
 pub(crate) async fn read(api: Api, key: WorkloadKey, requested: LogRequest) -> Result<Body, ApiError> {
     match find(&api, &key, requested, Consistency::Linearizable).await? {
-        LogSource::Log(query) => open(&api, query).await,
+        LogSource::Log(query, lines) => match (open(&api, query.clone()).await, lines) {
+            (Err(_), Some(lines)) => Ok(lines.select(open(&api, LogQuery { worker: None, ..query }).await?)),
+            (opened, _) => opened,
+        },
         LogSource::Pending if requested.follow => Ok(wait_and_read(api, key, requested)),
         LogSource::Pending => Err(ApiError::NotFound(format!(
             "workload {key} has no log yet: it has not been placed; use follow=true to wait for it"
@@ -107,12 +114,17 @@ fn select_log(workload: &Workload, requested: LogRequest) -> LogSource {
         });
     }
     match chosen {
-        Some(attempt) => LogSource::Log(LogQuery {
-            cluster: attempt.cluster.clone(),
-            attempt: workload.attempt_id(attempt.number),
-            follow: requested.follow && attempt.ended_at.is_none(),
-            worker: requested.worker,
-        }),
+        Some(attempt) => {
+            let query = LogQuery {
+                cluster: attempt.cluster.clone(),
+                attempt: workload.attempt_id(attempt.number),
+                follow: requested.follow && attempt.ended_at.is_none(),
+                worker: requested.worker,
+            };
+            let has_run = attempt.running_at.or(attempt.ended_at).is_some();
+            let rank = requested.worker.filter(|_| has_run && workload.spec.framework() == Ok(Framework::Batch));
+            LogSource::Log(query, rank.map(|rank| MemberLines::new(&attempt.placement, rank)))
+        }
         None if workload.phase.is_terminal() || !attempts.is_empty() => {
             let kept: Vec<String> = attempts.iter().map(|a| a.number.to_string()).collect();
             LogSource::NoLog(match kept.is_empty() {
@@ -125,15 +137,16 @@ fn select_log(workload: &Workload, requested: LogRequest) -> LogSource {
 }
 
 /// Returns the number of members, without Ray's head and Spark's driver.
-fn workers(attempt: &Attempt) -> u32 {
+pub(crate) fn workers(attempt: &Attempt) -> u32 {
     attempt.placement.iter().filter(|group| !is_fixed(&group.group)).map(GroupPlacement::members).sum()
 }
 
-/// Requests a log, and waits a moment for its first chunk.
+/// Requests a log, and waits for its first chunk.
 async fn open(api: &Api, query: LogQuery) -> Result<Body, ApiError> {
     let cluster = query.cluster.clone();
+    let patience = if query.follow { FIRST_CHUNK_TIMEOUT } else { api.settings().timeout };
     let mut chunks = api.handle().logs(query);
-    let first = match tokio::time::timeout(FIRST_CHUNK_TIMEOUT, chunks.recv()).await {
+    let first = match tokio::time::timeout(patience, chunks.recv()).await {
         Ok(Some(Err(why))) => {
             return Err(ApiError::Unavailable(format!("cluster {cluster} could not provide the log: {why}")));
         }
@@ -179,7 +192,7 @@ fn wait_and_read(api: Api, key: WorkloadKey, requested: LogRequest) -> Body {
                     return Some((chunk, (api, key, LogState::Reading(chunks))));
                 }
                 LogState::Waiting => match find(&api, &key, requested, Consistency::Stale).await {
-                    Ok(LogSource::Log(query)) => at = LogState::Reading(api.handle().logs(query)),
+                    Ok(LogSource::Log(query, _)) => at = LogState::Reading(api.handle().logs(query)),
                     Ok(LogSource::Pending) => tokio::select! {
                         () = tokio::time::sleep(POLL_INTERVAL) => {}
                         () = api.settings().stopping.cancelled() => return None,

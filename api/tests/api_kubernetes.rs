@@ -206,3 +206,13 @@ async fn each_line_of_an_ended_attempt_is_in_the_log_of_one_pod() {
         assert_eq!(api.get("/logs/default/a").await.body, whole);
     }
 }
+
+#[tokio::test]
+async fn only_a_built_in_kind_may_be_left_to_the_path() {
+    let (_core, api) = start(Settings::default()).await;
+    for (root, plural, code) in [("/apis/batch/v1", "jobs", 201), ("/apis/ray.io/v1", "rayjobs", 400)] {
+        let sent = json!({"metadata": {"name": plural}, "spec": native(plural, plural)["spec"]});
+        let answer = api.ask("POST", &format!("{root}/namespaces/default/{plural}"), &[JSON], &sent.to_string()).await;
+        assert_eq!(answer.code, code, "{}", answer.body);
+    }
+}

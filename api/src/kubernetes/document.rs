@@ -142,7 +142,13 @@ pub fn parse_object(call: &Call, body: &RequestBody) -> Result<Map<String, Value
             )));
         }
     };
-    into_object(value)
+    let mut object = into_object(value)?;
+    // The Python client's models leave these out unless they are set.
+    if call.kind.is_built_in() {
+        object.entry("apiVersion").or_insert(call.kind.api_version.into());
+        object.entry("kind").or_insert(call.kind.name.into());
+    }
+    Ok(object)
 }
 
 pub fn into_object(value: Value) -> Result<Map<String, Value>, ApiError> {

@@ -109,6 +109,11 @@ impl Kind {
         group_and_version(self.api_version).0
     }
 
+    /// Returns true if Kubernetes itself has this kind, and so treats it more leniently than that of a CRD.
+    pub fn is_built_in(&self) -> bool {
+        ["", "batch"].contains(&self.group())
+    }
+
     pub fn is_namespaced(&self) -> bool {
         matches!(self.store, Store::Workloads(_))
     }

@@ -3,8 +3,9 @@
 use json_patch::PatchOperation;
 use serde_json::{Map, Value};
 
+use super::call::Call;
 use super::document::{parse_json, parse_yaml};
-use crate::body::MAX_BODY;
+use crate::body::{MAX_BODY, RequestBody};
 use crate::errors::ApiError;
 
 /// The most operations of a JSON patch. Each may move all items of a list.
@@ -23,11 +24,13 @@ pub enum Patch {
 }
 
 impl Patch {
-    pub fn parse(content_type: &str, body: &[u8], allows_strategic: bool) -> Result<Self, ApiError> {
-        match content_type {
+    /// Parses the body of a request. As in Kubernetes, only built-in kinds have strategic merge patches.
+    pub fn of(call: &Call, body: &RequestBody) -> Result<Self, ApiError> {
+        let body = body.bytes()?;
+        match call.content_type() {
             "application/json-patch+json" => parse_json(body).map(Self::Json),
             "application/merge-patch+json" => parse_json(body).map(Self::Merge),
-            "application/strategic-merge-patch+json" if allows_strategic => parse_json(body).map(Self::Strategic),
+            "application/strategic-merge-patch+json" if call.kind.is_built_in() => parse_json(body).map(Self::Strategic),
             "application/apply-patch+yaml" => parse_yaml(body).map(Self::Apply),
             _ => Err(ApiError::UnsupportedMediaType(
                 "the body of the request was in an unknown format - accepted media types include: application/json-patch+json, \
@@ -147,7 +150,7 @@ mod tests {
     #[test]
     fn a_json_patch_can_t_blow_up_an_object() {
         let copies: Value = (0..60).map(|n| json!({"op": "copy", "from": "/a", "path": format!("/a/{n}")})).collect();
-        let patch = Patch::parse("application/json-patch+json", copies.to_string().as_bytes(), false).unwrap();
+        let patch = Patch::Json(serde_json::from_value(copies).unwrap());
         assert!(patch.apply(&mut json!({"a": {}})).unwrap_err().contains("too large"));
     }
 }

@@ -93,7 +93,7 @@ pub async fn update(call: &Call, body: &RequestBody) -> Result<Response, ApiErro
 }
 
 pub async fn patch(call: &Call, body: &RequestBody) -> Result<Response, ApiError> {
-    let mut patch = Patch::parse(call.content_type(), body.bytes()?, call.kind.name == "Job")?;
+    let mut patch = Patch::of(call, body)?;
     if let Patch::Apply(applied) = &mut patch {
         if call.params.text("fieldManager").is_none() {
             return Err(call.kind.invalid_field(

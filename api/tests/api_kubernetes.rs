@@ -185,6 +185,23 @@ async fn a_list_of_several_parts_has_each_selected_object_once() {
 }
 
 #[tokio::test]
+async fn no_client_changes_a_status() {
+    let (_core, api) = start(Settings::default()).await;
+    api.post_yaml(&batch("a", 1, 1)).await;
+    for (path, change) in [
+        (&*format!("{WORKLOADS}/a"), json!({"phase": "Succeeded"})),
+        ("/apis/tidewater.dev/v1/resourcepools/default", json!({"queued": 7})),
+        ("/apis/tidewater.dev/v1/clusters/eu-1", json!({"phase": null})),
+    ] {
+        let (status, before) = (format!("{path}/status"), get(&api, path).await["metadata"].take());
+        let refusal = merge(&api, &status, &json!({"status": change})).await.failure(422, "Invalid");
+        assert!(refusal.contains("status: Forbidden: only the coordinators"), "{refusal}");
+        assert_eq!(label(&api, &status).await.json()["metadata"], before);
+        assert_eq!(get(&api, path).await["metadata"], before);
+    }
+}
+
+#[tokio::test]
 async fn each_line_of_an_ended_attempt_is_in_the_log_of_one_pod() {
     const WORKERS: &str = "    - {name: workers, count: 2, cpu: 1, memory: 1Gi}\n";
     let (core, api) = start(Settings::default()).await;

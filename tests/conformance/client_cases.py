@@ -29,6 +29,29 @@ def create_and_replace(server: Server) -> None:
     server.call(api.patch_namespaced_custom_object, "a", {"spec": {"priority": None}})
 
 
+def write_the_status(server: Server) -> None:
+    """Writes to the subresource, which ignores everything but the status."""
+    api, path = server.objects, f"{server.workloads}/a/status"
+    # No labels: a CRD ignores them too, but records them in `managedFields`.
+    change = {"spec": {"priority": 1}}
+    server.call(api.patch_namespaced_custom_object_status, "a", change)
+    server.request("PATCH", f"{path}?fieldManager=test", workload("a"), APPLY)
+    first = server.call(api.create_namespaced_custom_object, workload("a"))
+    server.call(api.patch_namespaced_custom_object_status, "a", change)
+    server.call(api.replace_namespaced_custom_object_status, "a", workload("a"))
+    server.call(api.patch_namespaced_custom_object, "a", {"metadata": {"labels": {"team": "y"}}})
+    server.call(api.replace_namespaced_custom_object_status, "a", first)
+    # The planner may change the status between the two requests.
+    for _ in range(20):
+        latest = json.loads(server.send("GET", path)[1])
+        code, text = server.send("PUT", path, latest | {"spec": latest["spec"] | {"priority": 2}})
+        if code == 200:
+            break
+    server.observe("replaced", [code, json.loads(text)])
+    resources = json.loads(server.send("GET", ROOT)[1])["resources"]
+    server.observe("verbs", [sorted(one["verbs"]) for one in resources if one["name"] == "workloads/status"])
+
+
 def generate_names(server: Server) -> None:
     body = workload("") | {"metadata": {"generateName": "run-"}}
     names = [json.loads(server.send("POST", server.workloads, body)[1])["metadata"]["name"] for _ in range(2)]
@@ -139,4 +162,13 @@ def watch_pools(server: Server) -> None:
     server.request("DELETE", f"{path}?{selector}")
 
 
-CASES = [create_and_replace, generate_names, reject_bad_requests, list_in_pages, delete, watch_workloads, watch_pools]
+CASES = [
+    create_and_replace,
+    write_the_status,
+    generate_names,
+    reject_bad_requests,
+    list_in_pages,
+    delete,
+    watch_workloads,
+    watch_pools,
+]

@@ -1,6 +1,6 @@
 //! Tells clients which groups and kinds there are: in one document, or group by group for older clients.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
 use axum::http::{HeaderMap, header};
@@ -8,7 +8,7 @@ use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 
 use super::call::text;
-use super::kinds::{GROUP, KINDS, Kind, Verb, group_and_version, root};
+use super::kinds::{GROUP, KINDS, Kind, group_and_version, root};
 use super::reviews::REVIEWS;
 use crate::Api;
 use crate::routes::{Needs, Routes};
@@ -105,7 +105,18 @@ struct Resource {
     verbs: BTreeSet<&'static str>,
     short_names: &'static [&'static str],
     categories: &'static [&'static str],
-    subresources: Vec<&'static str>,
+    subresources: Subresources,
+}
+
+/// The verbs of each subresource.
+type Subresources = BTreeMap<&'static str, BTreeSet<&'static str>>;
+
+fn subresources(kind: &Kind) -> Subresources {
+    let mut all = Subresources::new();
+    for (part, verb) in kind.verbs.iter().filter_map(|verb| Some((verb.subresource()?, verb.name()))) {
+        all.entry(part).or_default().insert(verb);
+    }
+    all
 }
 
 fn resources(api_version: &str) -> impl Iterator<Item = Resource> {
@@ -116,7 +127,7 @@ fn resources(api_version: &str) -> impl Iterator<Item = Resource> {
         verbs: verbs(kind),
         short_names: kind.short_names,
         categories: kind.categories,
-        subresources: kind.verbs.iter().copied().filter_map(Verb::subresource).collect(),
+        subresources: subresources(kind),
     });
     let reviews = REVIEWS.into_iter().filter(move |(own, ..)| *own == api_version);
     kinds.chain(reviews.map(|(_, kind, plural)| Resource {
@@ -135,8 +146,8 @@ fn resource_list(_: &Api, _: &HeaderMap, api_version: &str) -> Response {
             "name": plural, "singularName": kind.to_lowercase(), "namespaced": is_namespaced, "kind": kind, "verbs": verbs,
             "shortNames": short_names, "categories": categories,
         }));
-        all.extend(subresources.iter().map(|part| {
-            json!({"name": format!("{plural}/{part}"), "singularName": "", "namespaced": is_namespaced, "kind": kind, "verbs": ["get"]})
+        all.extend(subresources.iter().map(|(part, verbs)| {
+            json!({"name": format!("{plural}/{part}"), "singularName": "", "namespaced": is_namespaced, "kind": kind, "verbs": verbs})
         }));
     }
     Json(json!({"apiVersion": "v1", "kind": "APIResourceList", "groupVersion": api_version, "resources": all}))
@@ -153,7 +164,7 @@ fn aggregated(headers: &HeaderMap, api_versions: &[&str]) -> Option<Response> {
         let (group, version) = group_and_version(api_version);
         let resources = resources(api_version).map(|one| {
             let kind = json!({"group": group, "version": version, "kind": one.kind});
-            let subresources = one.subresources.iter().map(|part| json!({"subresource": part, "responseKind": kind, "verbs": ["get"]}));
+            let subresources = one.subresources.iter().map(|(part, verbs)| json!({"subresource": part, "responseKind": kind, "verbs": verbs}));
             json!({
                 "resource": one.plural, "singularResource": one.kind.to_lowercase(), "responseKind": kind, "verbs": one.verbs,
                 "scope": if one.is_namespaced { "Namespaced" } else { "Cluster" },

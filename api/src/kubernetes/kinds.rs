@@ -56,7 +56,9 @@ pub enum Verb {
     ListAll,
     Create,
     Update,
+    UpdateStatus,
     Patch,
+    PatchStatus,
     Delete,
     DeleteCollection,
 }
@@ -66,8 +68,8 @@ impl Verb {
         match self {
             Self::Get | Self::GetStatus | Self::GetLog | Self::List | Self::ListAll => Method::GET,
             Self::Create => Method::POST,
-            Self::Update => Method::PUT,
-            Self::Patch => Method::PATCH,
+            Self::Update | Self::UpdateStatus => Method::PUT,
+            Self::Patch | Self::PatchStatus => Method::PATCH,
             Self::Delete | Self::DeleteCollection => Method::DELETE,
         }
     }
@@ -78,8 +80,8 @@ impl Verb {
             Self::Get | Self::GetStatus | Self::GetLog => "get",
             Self::List | Self::ListAll => "list",
             Self::Create => "create",
-            Self::Update => "update",
-            Self::Patch => "patch",
+            Self::Update | Self::UpdateStatus => "update",
+            Self::Patch | Self::PatchStatus => "patch",
             Self::Delete => "delete",
             Self::DeleteCollection => "deletecollection",
         }
@@ -87,7 +89,7 @@ impl Verb {
 
     pub fn subresource(self) -> Option<&'static str> {
         match self {
-            Self::GetStatus => Some("status"),
+            Self::GetStatus | Self::UpdateStatus | Self::PatchStatus => Some("status"),
             Self::GetLog => Some("log"),
             _ => None,
         }
@@ -171,10 +173,26 @@ impl Kind {
     }
 }
 
-use Verb::{Create, Delete, DeleteCollection, Get, GetLog, GetStatus, List, ListAll, Patch, Update};
+use Verb::{
+    Create, Delete, DeleteCollection, Get, GetLog, GetStatus, List, ListAll, Patch, PatchStatus, Update, UpdateStatus,
+};
 
-const OF_JOBS: &[Verb] = &[Get, GetStatus, GetLog, List, ListAll, Create, Update, Patch, Delete, DeleteCollection];
-const OF_CONFIGURATION: &[Verb] = &[Get, GetStatus, List, Create, Update, Patch, Delete, DeleteCollection];
+const OF_JOBS: &[Verb] = &[
+    Get,
+    GetStatus,
+    GetLog,
+    List,
+    ListAll,
+    Create,
+    Update,
+    UpdateStatus,
+    Patch,
+    PatchStatus,
+    Delete,
+    DeleteCollection,
+];
+const OF_CONFIGURATION: &[Verb] =
+    &[Get, GetStatus, List, Create, Update, UpdateStatus, Patch, PatchStatus, Delete, DeleteCollection];
 
 const fn column(name: &'static str, pointer: &'static str) -> Column {
     Column { name, cell: Cell::Text(pointer), is_wide: false }
@@ -279,7 +297,7 @@ pub static KINDS: [Kind; 12] = [
         name: "Cluster",
         plural: "clusters",
         description: "A member of the federation. Its agent creates it, and only its metadata can be changed.",
-        verbs: &[Get, GetStatus, List, Update, Patch],
+        verbs: &[Get, GetStatus, List, Update, UpdateStatus, Patch, PatchStatus],
         store: Store::Configuration(CLUSTERS),
         columns: &[
             column("Phase", "/status/phase"),
@@ -330,7 +348,7 @@ pub static KINDS: [Kind; 12] = [
         short_names: &["po"],
         categories: &["all"],
         description: "A member of a workload's last attempt. It can only be read.",
-        verbs: &[Get, GetLog, List, ListAll],
+        verbs: &[Get, GetStatus, GetLog, List, ListAll],
         store: Store::Workloads(Projection::Pods),
         columns: &[
             column("Status", "/status/phase"),

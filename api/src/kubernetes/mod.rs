@@ -5,6 +5,7 @@
 //! jobs, pods and events are `views` of workloads.
 
 mod call;
+mod checks;
 mod configuration;
 mod delete;
 mod discovery;
@@ -20,6 +21,7 @@ mod protobuf;
 mod read;
 mod reviews;
 mod selector;
+mod status;
 mod views;
 mod watch;
 mod workloads;
@@ -62,6 +64,8 @@ impl KindRoute {
             Verb::Create => write::create(&call, &body).await,
             Verb::Update => Box::pin(write::update(&call, &body)).await,
             Verb::Patch => Box::pin(write::patch(&call, &body)).await,
+            Verb::UpdateStatus => Box::pin(status::update(call, &body)).await,
+            Verb::PatchStatus => Box::pin(status::patch(call, &body)).await,
             Verb::Delete => Box::pin(delete::one(call, &body)).await,
             Verb::DeleteCollection => Box::pin(delete::collection(call, &body)).await,
             Verb::GetLog => Box::pin(logs::get(&call)).await,

@@ -13,7 +13,8 @@ use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use super::call::Call;
-use super::document::{self, SentMetadata, into_object, parse_object};
+use super::checks::{MODIFIED, check_identity, check_name, check_type, require_version};
+use super::document::{self, into_object, parse_object};
 use super::fields::{Manager, Managers};
 use super::format::json_response;
 use super::kinds::Store;
@@ -23,12 +24,12 @@ use super::read::{Found, existing, find};
 use super::views::Projection;
 use super::workloads::{self, Stored};
 use crate::body::{MAX_BODY, RequestBody};
+use crate::dry_run::DryRun;
 use crate::errors::ApiError;
 use crate::workloads::warning_headers;
 
 /// How often a patch is repeated for an object that changes meanwhile, or a name is generated.
 const ROUNDS: u32 = 8;
-const MODIFIED: &str = "the object has been modified; please apply your changes to the latest version and try again";
 
 /// An object that was written.
 struct Written {
@@ -81,9 +82,7 @@ pub async fn update(call: &Call, body: &RequestBody) -> Result<Response, ApiErro
     let object = Value::from(parse_object(call, body)?);
     check_name(call, name_of(&object))?;
     let current = existing(call).await?;
-    if metadata_text(&object, "resourceVersion").is_empty() {
-        return Err(call.kind.invalid_field(&call.name, "metadata.resourceVersion", "must be specified for an update"));
-    }
+    require_version(call, &object)?;
     match write(call, Some(&current), object, None).await {
         Err(ApiError::Conflict(_)) if has_changed(call, Some(&current)).await? => {
             Err(call.kind.conflict(&call.name, MODIFIED))
@@ -126,6 +125,15 @@ pub async fn patch(call: &Call, body: &RequestBody) -> Result<Response, ApiError
         }
     }
     Err(call.kind.conflict(&call.name, MODIFIED))
+}
+
+/// Checks that the user may change an object, by a dry run that replaces it with itself.
+pub async fn check_right_to_change(call: &mut Call, current: &Found) -> Result<(), ApiError> {
+    call.dry_run = DryRun::read(["All"])?;
+    match write(call, Some(current), current.0.clone(), None).await {
+        Err(error) if error.code().0 != StatusCode::CONFLICT => Err(error),
+        _ => Ok(()),
+    }
 }
 
 async fn has_changed(call: &Call, before: Option<&Found>) -> Result<bool, ApiError> {
@@ -254,55 +262,4 @@ fn prepare(call: &Call, before: &Value, new: &mut Value, applied: Option<&Value>
     }
     let faults = client.problems();
     if faults.is_empty() { Ok(Prepared { client, spec, warnings }) } else { Err(kind.invalid(&sent.name, faults)) }
-}
-
-fn check_type(call: &Call, object: &Value) -> Result<(), ApiError> {
-    for (field, expected) in [("apiVersion", call.kind.api_version), ("kind", call.kind.name)] {
-        if object[field] != expected {
-            return Err(ApiError::Malformed(format!("{field} is {}, but this path has {expected}", object[field])));
-        }
-    }
-    Ok(())
-}
-
-fn check_name(call: &Call, name: &str) -> Result<(), ApiError> {
-    if call.name.is_empty() || name == call.name {
-        return Ok(());
-    }
-    Err(ApiError::Malformed(format!(
-        "the name of the object ({name}) does not match the name on the URL ({})",
-        call.name
-    )))
-}
-
-/// Checks that an object is the one in the path, and that its sender has seen the stored one.
-fn check_identity(call: &Call, before: &Value, sent: &SentMetadata) -> Result<(), ApiError> {
-    let (kind, name) = (call.kind, &sent.name);
-    check_name(call, name)?;
-    if call
-        .namespace
-        .as_ref()
-        .is_some_and(|namespace| !sent.namespace.is_empty() && sent.namespace != namespace.as_str())
-    {
-        return Err(ApiError::Malformed(
-            "the namespace of the provided object does not match the namespace sent on the request".into(),
-        ));
-    }
-    if !sent.finalizers.is_empty() {
-        return Err(kind.invalid_field(name, "metadata.finalizers", "they are not supported: leave them out"));
-    }
-    if before.is_null() {
-        return match sent.resource_version.is_empty() {
-            true => Ok(()),
-            false => Err(ApiError::Malformed("resourceVersion should not be set on objects to be created".into())),
-        };
-    }
-    let differs = |sent: &str, field| !sent.is_empty() && sent != metadata_text(before, field);
-    if differs(&sent.uid, "uid") {
-        return Err(kind.conflict(name, "Precondition failed: another object has this name now"));
-    }
-    if differs(&sent.resource_version, "resourceVersion") {
-        return Err(kind.conflict(name, MODIFIED));
-    }
-    Ok(())
 }

@@ -233,6 +233,7 @@ async fn every_route_allows_exactly_its_roles_and_scopes() {
     let (before, mut faults) = (contents(&site).await, vec![]);
     for route in api::routes::table().all() {
         let (role, object) = expected(route);
+        let reads_first = route.verb == "patch" || (route.verb == "update" && route.path.ends_with("/status"));
         for (user, rank, objects) in &users {
             let has_role = *rank >= ROLES.iter().position(|known| *known == role);
             let is_allowed = has_role
@@ -240,9 +241,7 @@ async fn every_route_allows_exactly_its_roles_and_scopes() {
             let (code, body) = send(&site, &site.token(user), route, if is_allowed { "?dryRun=All" } else { "" }).await;
             // Objects that the user may not see are missing.
             let is_refused = code == 403
-                || (code == 404
-                    && (object == Object::Workload || route.verb == "patch")
-                    && !body.contains("has no log"))
+                || (code == 404 && (object == Object::Workload || reads_first) && !body.contains("has no log"))
                 || (route.verb == "deletecollection" && body.contains(r#""items":[]"#));
             let reveals =
                 !objects.contains(&Object::Workload) && (body.contains("covert") || body.contains("train-command"));

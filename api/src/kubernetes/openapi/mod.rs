@@ -96,8 +96,10 @@ fn operation(verb: Verb, path: &str, schema: &str, version: Version) -> Value {
         Verb::List | Verb::ListAll => {
             (&["labelSelector", "fieldSelector", "limit", "continue", "watch", "resourceVersion"], &[])
         }
-        Verb::Create | Verb::Update => (&["dryRun", "fieldManager", "fieldValidation"], &["application/json"]),
-        Verb::Patch => (&["dryRun", "fieldManager", "fieldValidation", "force"], &PATCH_TYPES),
+        Verb::Create | Verb::Update | Verb::UpdateStatus => {
+            (&["dryRun", "fieldManager", "fieldValidation"], &["application/json"])
+        }
+        Verb::Patch | Verb::PatchStatus => (&["dryRun", "fieldManager", "fieldValidation", "force"], &PATCH_TYPES),
         Verb::Delete => (&["dryRun"], &[]),
         Verb::DeleteCollection => (&["dryRun", "labelSelector", "fieldSelector"], &[]),
         Verb::Get | Verb::GetStatus | Verb::GetLog => (&[], &[]),
@@ -124,7 +126,7 @@ fn operation(verb: Verb, path: &str, schema: &str, version: Version) -> Value {
             json!({"200": {"description": "OK", "content": {"application/json": {"schema": result}}}});
         for media_type in body {
             operation["requestBody"]["content"][media_type] =
-                json!({"schema": if verb == Verb::Patch { &Value::Null } else { &object }});
+                json!({"schema": if verb.name() == "patch" { &Value::Null } else { &object }});
         }
     }
     super::patch::remove_nulls(&mut operation);

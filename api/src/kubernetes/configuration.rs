@@ -6,7 +6,7 @@ use engine::commands::{Command, DeletionTarget, Expect, Outcome};
 use engine::state::CLUSTER_KIND;
 use protocol::access::Role;
 use protocol::api::{API_VERSION, ClientMetadata, Metadata};
-use protocol::ids::{ClusterName, LogIndex, Namespace, Uid};
+use protocol::ids::{ClusterName, LogIndex, Uid};
 use protocol::workload::SpecError;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -38,6 +38,11 @@ pub struct ConfigStore {
 type SetCommand = fn(&Value, ClientMetadata, Expect) -> Result<Command, Vec<SpecError>>;
 
 impl ConfigStore {
+    /// Returns the store of a kind whose objects are derived from the state, and whose writes have their own handlers.
+    pub const fn derived(writers: Needs, read: fn(&ConfigView<'_>, Option<&str>) -> Vec<Value>) -> Self {
+        Self { writers, read, ..CLUSTERS }
+    }
+
     pub const fn of<T: ConfigObject>() -> Self {
         Self {
             readers: T::READERS,
@@ -107,9 +112,6 @@ pub const CLUSTERS: ConfigStore = ConfigStore {
     target: |_| None,
 };
 
-/// Namespaces, which are not stored. kubectl asks for one whenever an object in it is missing.
-pub const NAMESPACES: ConfigStore = ConfigStore { read: read_namespaces, ..CLUSTERS };
-
 fn read<T: ConfigObject>(view: &ConfigView<'_>, name: Option<&str>) -> Vec<Value> {
     let name = name.map(str::parse::<T::Name>);
     let stored = match &name {
@@ -145,24 +147,10 @@ fn complete(view: &ConfigView<'_>, kind: &'static str, mut metadata: Metadata, o
     ))
 }
 
-fn uid_of(identity: &str) -> Uid {
+/// Derives the UID of an object that has no stored one.
+pub fn uid_of(identity: &str) -> Uid {
     let digest = ring::digest::digest(&ring::digest::SHA256, identity.as_bytes());
     Uid(digest.as_ref().iter().take(16).fold(0, |uid, byte| uid << 8 | u128::from(*byte)))
-}
-
-fn read_namespaces(view: &ConfigView<'_>, name: Option<&str>) -> Vec<Value> {
-    let state = view.state();
-    let is_visible =
-        |namespace: &&Namespace| view.session.is_none_or(|session| session.sees_in(&state.pools, namespace, None));
-    let mut names: Vec<&str> = match name {
-        Some(name) => Vec::from_iter(Namespace::new(name).is_ok().then_some(name)),
-        None => state.namespaces().filter(is_visible).map(Namespace::as_str).chain(["default"]).collect(),
-    };
-    names.sort_unstable();
-    names.dedup();
-    let metadata = |name| json!({"name": name, "uid": uid_of(name), "resourceVersion": "1"});
-    let object = |name| json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata(name), "status": {"phase": "Active"}});
-    names.into_iter().map(object).collect()
 }
 
 fn fault(field: &str, problem: impl ToString) -> Vec<SpecError> {

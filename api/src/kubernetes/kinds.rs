@@ -8,8 +8,9 @@ use protocol::pool::objects::{OwnershipObject, OwnershipStatus, PoolObject, Pool
 use protocol::pool::{OwnershipSpec, PoolSpec};
 use protocol::workload::{Framework, SpecError, WorkloadSpec};
 
-use super::configuration::{CLUSTERS, ConfigStore, NAMESPACES};
+use super::configuration::{CLUSTERS, ConfigStore};
 use super::format::{Cell, Column};
+use super::namespaces::{self, NAMESPACES};
 use super::openapi::{Schemas, any_schemas, schemas_of};
 use super::views::Projection;
 use crate::errors::ApiError;
@@ -384,11 +385,11 @@ pub static KINDS: [Kind; 12] = [
         ..CORE
     },
     Kind {
-        name: "Namespace",
+        name: namespaces::KIND,
         plural: "namespaces",
         short_names: &["ns"],
         description: "Every namespace exists without being created. Lists have those with workloads.",
-        verbs: &[Get, List],
+        verbs: &[Get, List, Create, Update, Patch],
         store: Store::Configuration(NAMESPACES),
         columns: &[column("Status", "/status/phase")],
         ..CORE

@@ -14,6 +14,7 @@ mod fields;
 mod format;
 mod kinds;
 mod logs;
+mod namespaces;
 mod object;
 mod openapi;
 mod patch;
@@ -61,6 +62,9 @@ impl KindRoute {
             Verb::Get | Verb::GetStatus => Box::pin(read::get(&call)).await,
             Verb::List | Verb::ListAll if call.params.switch("watch")? => Box::pin(watch::respond(call)).await,
             Verb::List | Verb::ListAll => Box::pin(read::list(&call)).await,
+            Verb::Create if call.kind.name == namespaces::KIND => namespaces::create(&call, &body),
+            Verb::Update if call.kind.name == namespaces::KIND => namespaces::update(&call, &body),
+            Verb::Patch if call.kind.name == namespaces::KIND => namespaces::patch(&call, &body),
             Verb::Create => write::create(&call, &body).await,
             Verb::Update => Box::pin(write::update(&call, &body)).await,
             Verb::Patch => Box::pin(write::patch(&call, &body)).await,

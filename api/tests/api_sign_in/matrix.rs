@@ -55,6 +55,7 @@ fn expected(route: &Route) -> (&'static str, Object) {
     let path = path.trim_end_matches("/status").trim_end_matches("/log");
     match (route.method.as_str(), path.trim_end_matches("/{name}")) {
         ("GET", "/api/v1/namespaces") => ("viewer", Object::Shared),
+        ("POST" | "PUT" | "PATCH", "/api/v1/namespaces") => ("submitter", Object::Shared),
         ("PUT" | "PATCH", "…/W") => ("submitter", Object::Workload),
         ("PUT" | "PATCH", "…/clusters") => ("operator", Object::Everything),
         ("GET", "/healthz" | "/readyz" | "/.well-known/openid-configuration" | "/openid/v1/jwks") => {
@@ -122,6 +123,7 @@ fn request(route: &Route, event: &str) -> (String, Value) {
         (_, kind @ ("jobs" | "rayjobs" | "sparkapplications")) => {
             (kind, native(kind, if route.verb == "create" { "new" } else { kind }))
         }
+        (_, "namespaces") => ("", json!({"metadata": {"name": "team-a"}})),
         (_, "pods") => ("train-0", Value::Null),
         (_, "events") => (event, Value::Null),
         ("update", "workloads") => ("train", job("train", json!({}))),

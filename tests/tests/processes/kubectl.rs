@@ -43,6 +43,13 @@ pub fn daily_work(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     ann.line("get wl --as root", 1)?.says("impersonation")?;
     root.give(&["apply", "-n", "team-b", "-f", "-"], &[workload(test_env, "hidden", "true")])?;
 
+    ann.line("create namespace team-a", 0)?.says("every namespace exists")?;
+    ann.line("create namespace Team", 1)?.says("metadata.name")?;
+    let namespace = [json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "team-a"}})];
+    for line in ["create -f -", "apply -f -", "apply --server-side -f -", "diff -f -", "replace -f -"] {
+        ann.give(&Vec::from_iter(line.split(' ')), &namespace)?;
+    }
+
     ann.give(&["apply", "-f", "-"], &[workload(test_env, "train", "echo one; echo rank $RANK; exec sleep 600")])?;
     ann.line("wait wl/train --for=condition=Scheduled --timeout=100s", 0)?;
     ann.line("wait pod/train-1 --for=condition=Ready --timeout=100s", 0)?;

@@ -52,9 +52,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::{DefaultBodyLimit, FromRequestParts, Request, State};
-use axum::http::Uri;
+use axum::extract::{DefaultBodyLimit, FromRequestParts, MatchedPath, Request, State};
 use axum::http::request::Parts;
+use axum::http::{Method, Uri};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -332,6 +332,14 @@ async fn unknown_path(uri: Uri) -> ApiError {
     ))
 }
 
-async fn unsupported_method(method: axum::http::Method, uri: Uri) -> ApiError {
-    ApiError::MethodNotAllowed(format!("{method} is not allowed for {}", uri.path()))
+async fn unsupported_method(api: Api, method: Method, uri: Uri, path: MatchedPath) -> ApiError {
+    let routes = api.routes().at(path.as_str());
+    let remedy = match routes.first().map(|route| route.kind) {
+        Some("pods" | "events") => "pods and events only show a workload: change or delete that instead".to_owned(),
+        Some("namespaces") if method == Method::DELETE => {
+            "every namespace exists: empty one with `kubectl delete wl --all -n NAME`".to_owned()
+        }
+        _ => format!("use {}", Vec::from_iter(routes.iter().map(|route| route.method.as_str())).join(" or ")),
+    };
+    ApiError::MethodNotAllowed(format!("{method} is not allowed for {}; {remedy}", uri.path()))
 }

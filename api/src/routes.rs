@@ -58,9 +58,14 @@ impl RouteTable {
         self.0.values().flatten()
     }
 
+    /// Returns the routes of a path, which has its placeholders.
+    pub(crate) fn at(&self, path: &str) -> &[Route] {
+        self.0.get(path).map_or(&[], Vec::as_slice)
+    }
+
     pub(crate) fn find(&self, method: &Method, path: &str) -> Option<&Route> {
         let method = if method == Method::HEAD { &Method::GET } else { method };
-        self.0.get(path)?.iter().find(|route| route.method == method)
+        self.at(path).iter().find(|route| route.method == method)
     }
 }
 

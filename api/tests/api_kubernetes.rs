@@ -225,6 +225,19 @@ async fn each_line_of_an_ended_attempt_is_in_the_log_of_one_pod() {
 }
 
 #[tokio::test]
+async fn a_method_that_is_not_allowed_comes_with_a_remedy() {
+    let (_core, api) = start(Settings::default()).await;
+    for (path, remedy) in [
+        ("/api/v1/namespaces/default/pods/a-0", "change or delete that"),
+        ("/api/v1/namespaces/default", "kubectl delete wl --all"),
+        ("/upgrade", "use GET or POST"),
+    ] {
+        let refusal = api.ask("DELETE", path, &[KUBECTL], "").await.failure(405, "MethodNotAllowed");
+        assert!(refusal.contains(remedy), "{refusal}");
+    }
+}
+
+#[tokio::test]
 async fn only_a_built_in_kind_may_be_left_to_the_path() {
     let (_core, api) = start(Settings::default()).await;
     for (root, plural, code) in [("/apis/batch/v1", "jobs", 201), ("/apis/ray.io/v1", "rayjobs", 400)] {

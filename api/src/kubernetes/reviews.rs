@@ -16,7 +16,7 @@ use super::protobuf::from_protobuf;
 use crate::Api;
 use crate::body::RequestBody;
 use crate::errors::ApiError;
-use crate::routes::{Needs, Routes};
+use crate::routes::{Needs, Route, Routes};
 use crate::sign_in::identity::{find, permission};
 
 const AUTHORIZATION: &str = "authorization.k8s.io/v1";
@@ -49,6 +49,17 @@ struct AccessReview {
 struct AccessSpec {
     #[prost(message, optional, tag = 1)]
     resource_attributes: Option<Attributes>,
+    #[prost(message, optional, tag = 2)]
+    non_resource_attributes: Option<PathAttributes>,
+}
+
+#[derive(Message, Serialize, Deserialize)]
+#[serde(default)]
+struct PathAttributes {
+    #[prost(string, tag = 1)]
+    path: String,
+    #[prost(string, tag = 2)]
+    verb: String,
 }
 
 #[derive(Message, Serialize, Deserialize)]
@@ -94,15 +105,10 @@ fn answer(review: usize, spec: impl Serialize, status: Value) -> Response {
 async fn review_access(api: Api, body: RequestBody) -> Result<Response, ApiError> {
     let spec = parse::<AccessReview>(&body)?.spec.unwrap_or_default();
     let none = Attributes::default();
-    let Attributes { namespace, verb, resource, subresource, name } =
-        spec.resource_attributes.as_ref().unwrap_or(&none);
-    let route = match (verb.as_str(), resource.as_str(), subresource.as_str()) {
-        // Only an admin of everything may do this.
-        ("*", ..) | (_, "*", _) => find(&api, "get", "backups"),
-        ("create", _, action @ ("cancel" | "forget" | "resume" | "cordon" | "uncordon" | "drain")) => {
-            find(&api, action, resource)
-        }
-        _ => find(&api, verb, resource),
+    let attributes @ Attributes { namespace, resource, name, .. } = spec.resource_attributes.as_ref().unwrap_or(&none);
+    let route = match &spec.non_resource_attributes {
+        Some(attributes) => route_of_path(&api, attributes),
+        None => route_of_resource(&api, attributes),
     };
     let state = api.read(Consistency::Linearizable, |view| view.state.clone()).await?;
     let pool = PoolName::new(name).ok().filter(|_| resource == "resourcepools");
@@ -111,6 +117,26 @@ async fn review_access(api: Api, body: RequestBody) -> Result<Response, ApiError
         Err(unknown) => Permission { allowed: false, reason: Some(unknown.to_string()) },
     };
     Ok(answer(0, &spec, json!({"allowed": allowed, "reason": reason})))
+}
+
+fn route_of_resource<'a>(api: &'a Api, attributes: &Attributes) -> Result<&'a Route, ApiError> {
+    match (attributes.verb.as_str(), attributes.resource.as_str(), attributes.subresource.as_str()) {
+        // Only an admin of everything may do this.
+        ("*", ..) | (_, "*", _) => find(api, "get", "backups"),
+        ("create", resource, action @ ("cancel" | "forget" | "resume" | "cordon" | "uncordon" | "drain")) => {
+            find(api, action, resource)
+        }
+        (verb, resource, "")
+        | (verb @ ("get" | "update" | "patch"), resource, "status")
+        | (verb @ "get", resource, "log")
+        | (verb @ ("get" | "list"), resource @ "clusters", "nodes") => find(api, verb, resource),
+        (verb, resource, part) => Err(ApiError::NotFound(format!("nobody can {verb} {resource}/{part} here"))),
+    }
+}
+
+fn route_of_path<'a>(api: &'a Api, PathAttributes { path, verb }: &PathAttributes) -> Result<&'a Route, ApiError> {
+    let route = verb.to_uppercase().parse().ok().and_then(|method| api.routes().find(&method, path));
+    route.ok_or_else(|| ApiError::NotFound(format!("nobody can {verb} {path} here")))
 }
 
 async fn review_rules(api: Api, body: RequestBody) -> Result<Response, ApiError> {

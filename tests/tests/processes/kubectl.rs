@@ -40,6 +40,9 @@ pub fn daily_work(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     ann.line("auth can-i create workloads", 0)?;
     ann.line("auth can-i patch wl -n team-b", 1)?.prints("AccessBinding")?;
     ann.line("auth can-i --list", 0)?.prints("rayjobs.ray.io")?;
+    ann.line("auth can-i get /version", 0)?;
+    ann.line("auth can-i get /metrics", 1)?.prints("AccessBinding")?;
+    ann.line("auth can-i update wl --subresource scale", 1)?;
     ann.line("get wl --as root", 1)?.says("impersonation")?;
     root.give(&["apply", "-n", "team-b", "-f", "-"], &[workload(test_env, "hidden", "true")])?;
 

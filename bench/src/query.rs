@@ -1,5 +1,7 @@
 //! The time of `GET /capacity` on one coordinator, while each of 10,000 nodes reports new activity and memory
 //! for all its 8 GPUs once per second. The agents are those of `bench plan`, and the readings those of `bench ingest`.
+//!
+//! Each request is followed by one for `/healthz`, which does no work. Its time shows what the machine adds.
 
 use std::time::{Duration, Instant};
 
@@ -28,27 +30,36 @@ pub fn run(quick: bool) -> Result<Figures> {
         let federation = Federation::start_replicas(&program, folder.path(), 1).await?;
         let agents = Agents::start(&federation, nodes, declared_node).await?;
         let reporting = tokio::spawn(report(agents.clone(), nodes));
-        let get = async |query: &str| federation.get(federation.replicas[0].http, &format!("/capacity{query}")).await;
+        let get = async |path: &str, times: &mut Vec<f64>| {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+            let began = Instant::now();
+            let text = federation.get(federation.replicas[0].http, path).await;
+            times.push(began.elapsed().as_secs_f64() * 1e3);
+            text
+        };
+        let mut record = |prefix: &str, path: &str, mut times: Vec<f64>| {
+            times.sort_by(f64::total_cmp);
+            let [p50, p99] = [0.5, 0.99].map(|of| round(quantile(&times, of)));
+            shown.add_row([path.to_owned(), p50.to_string(), p99.to_string()]);
+            json.extend([(format!("{prefix}p50_ms"), json!(p50)), (format!("{prefix}p99_ms"), json!(p99))]);
+        };
         tokio::time::sleep(Duration::from_secs(3)).await;
-        for (prefix, query) in [("", ""), ("gang_", "?gang=16")] {
+        let mut bound = vec![];
+        for (prefix, path) in [("", "/capacity"), ("gang_", "/capacity?gang=16")] {
             let mut times = vec![];
             for _ in 0..requests {
-                let began = Instant::now();
-                let text = get(query).await?;
-                times.push(began.elapsed().as_secs_f64() * 1e3);
+                let text = get(path, &mut times).await?;
                 let rows = serde_json::from_str::<CapacityAnswer>(&text)?.rows;
                 let measured = rows.iter().filter(|row| row.activity_percent.is_some() && row.age_ms < 2_000);
                 ensure!(
                     measured.map(|row| row.nodes).sum::<u64>() == nodes as u64,
                     "some nodes have no fresh readings: {text}"
                 );
-                tokio::time::sleep(Duration::from_millis(5)).await;
+                get("/healthz", &mut bound).await?;
             }
-            times.sort_by(f64::total_cmp);
-            let [p50, p99] = [0.5, 0.99].map(|of| round(quantile(&times, of)));
-            shown.add_row([format!("/capacity{query}"), p50.to_string(), p99.to_string()]);
-            json.extend([(format!("{prefix}p50_ms"), json!(p50)), (format!("{prefix}p99_ms"), json!(p99))]);
+            record(prefix, path, times);
         }
+        record("healthz_", "/healthz", bound);
         reporting.abort();
         agents.started().map(drop)
     })?;

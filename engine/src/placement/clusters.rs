@@ -156,6 +156,11 @@ impl<'a> TargetCluster<'a> {
         &self.summary.free
     }
 
+    /// Returns what its frame shows as free for new members, or as used by attempts. Computed on first use.
+    pub(crate) fn free_or_used(&self) -> &Amounts {
+        self.summary.free_or_used(self.nodes())
+    }
+
     /// Returns the free capacity if every node were empty, healthy and open. Computed on first use.
     pub(crate) fn empty(&mut self) -> &mut FreeCapacity {
         let nodes = self.nodes();

@@ -69,9 +69,14 @@ impl ClusterModels {
 
     /// Adds up all free capacity.
     pub(crate) fn free_in(&self, capacity: &FreeCapacity) -> Amounts {
+        self.sum(capacity.by_node().map(|(sku, free)| (sku, *free)))
+    }
+
+    /// Adds up resources of nodes, each with its model.
+    pub(crate) fn sum(&self, nodes: impl Iterator<Item = (SkuId, Resources)>) -> Amounts {
         let (mut cpu, mut memory, mut gpu) = (0u64, 0u64, 0u64);
         let mut by_model = vec![0u64; self.0.len()];
-        for (sku, free) in capacity.by_node() {
+        for (sku, free) in nodes {
             cpu = cpu.saturating_add(free.cpu_milli);
             memory = memory.saturating_add(free.memory_mib);
             gpu = gpu.saturating_add(free.gpu_milli);

@@ -8,7 +8,7 @@
 //! everything that is reused again, and compare.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use protocol::capacity::NodeState;
 use protocol::ids::{ClusterName, NodeName};
@@ -70,6 +70,7 @@ pub(super) struct ClusterSummary {
     pub(super) profiles: NodeProfiles,
     /// All free capacity, before this plan's bindings.
     pub(super) free: Amounts,
+    free_or_used: OnceLock<Amounts>,
     empty: Option<FreeCapacity>,
     healthy: Option<FreeCapacity>,
     rows: Option<Arc<NodeRows>>,
@@ -81,7 +82,8 @@ impl ClusterSummary {
         let capacity =
             free_capacity(nodes, &models, &profiles, |node| unassigned(node, &in_flight).filter(|_| is_open));
         let free = models.free_in(&capacity);
-        (Self { is_open, in_flight, models, profiles, free, empty: None, healthy: None, rows: None }, capacity)
+        let (free_or_used, empty, healthy, rows) = (OnceLock::new(), None, None, None);
+        (Self { is_open, in_flight, models, profiles, free, free_or_used, empty, healthy, rows }, capacity)
     }
 
     /// Summarizes a cluster, and reuses what is cached of it as far as that is still valid.
@@ -96,6 +98,9 @@ impl ClusterSummary {
         let changed = cached.as_ref().zip(nodes).and_then(|(cached, nodes)| changed_rows(&cached.nodes, nodes));
         let Some((cached, mut changed)) = cached.zip(changed) else { return Self::new(there, is_open, in_flight) };
         let CachedCluster { mut summary, mut free_capacity, touched, .. } = cached;
+        if !changed.is_empty() {
+            summary.free_or_used.take();
+        }
         changed.extend(touched);
         if summary.in_flight != in_flight {
             let (rows, before) = (summary.rows(there), &summary.in_flight);
@@ -138,8 +143,22 @@ impl ClusterSummary {
             |cached: &Option<FreeCapacity>, anew: &FreeCapacity| cached.as_ref().is_none_or(|cached| cached == anew);
         *free == free_anew
             && (&self.models, &self.profiles, &self.free) == (&anew.models, &anew.profiles, &anew.free)
+            && self.free_or_used.get().is_none_or(|cached| cached == anew.free_or_used(nodes))
             && is_same(&self.empty, anew.empty(nodes))
             && is_same(&self.healthy, anew.healthy(nodes))
+    }
+
+    /// Returns what the nodes show as free for new members, or as used by attempts. Computed on first use.
+    pub(super) fn free_or_used(&self, nodes: &[NodeCapacity]) -> &Amounts {
+        let of_node = |node: &NodeCapacity| {
+            let all = FreeResources::after_attempts(node).all;
+            let accepts_members = self.is_open && node.state == NodeState::Ready;
+            (
+                self.models.index_of(node.sku.as_ref()),
+                if accepts_members { all } else { all.saturating_sub(&node.free) },
+            )
+        };
+        self.free_or_used.get_or_init(|| self.models.sum(nodes.iter().map(of_node)))
     }
 
     /// Returns the free capacity if every node were empty, healthy and open. Computed on first use.

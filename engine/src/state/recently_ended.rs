@@ -2,8 +2,12 @@
 //! end is recorded before the next frame arrives. Until then nobody gets this capacity. No further
 //! workloads are preempted in the meantime, and gangs that wait for it keep their reserved nodes.
 
-use protocol::ids::{ClusterName, NodeName, UnixMs};
+use std::collections::BTreeSet;
 
+use protocol::ids::{ClusterName, NodeName, UnixMs};
+use protocol::pool::Amounts;
+
+use super::usage::{count_placed, holds};
 use super::{Attempt, State, Workload};
 
 /// How long after an end its capacity may be missing from capacity frames, in ms. A frame arrives
@@ -25,13 +29,38 @@ impl Workload {
 }
 
 impl State {
-    /// Returns the attempts in a cluster that ended or lost members so recently that capacity
-    /// frames may not show it yet.
-    pub(crate) fn recently_ended_in(&self, cluster: &ClusterName, now: UnixMs) -> impl Iterator<Item = &Attempt> {
+    /// Returns the attempts that ended or lost members so recently that capacity frames may not show it yet.
+    fn recently_ended(&self, now: UnixMs) -> impl Iterator<Item = (&Workload, &Attempt)> {
         let is_recent = move |at: UnixMs| at.0.saturating_add(SETTLING_MS) > now.0;
         let latest = self.indices.released.iter().rev().take_while(move |(at, _)| is_recent(*at));
-        let attempts = latest.filter_map(|(_, key)| self.workload(key)).flat_map(|w| &w.attempts);
-        attempts.filter(move |a| a.cluster == *cluster && a.gone_at().is_some_and(is_recent))
+        let workloads = latest.filter_map(|(_, key)| self.workload(key));
+        let attempts = workloads.flat_map(|workload| workload.attempts.iter().map(move |attempt| (workload, attempt)));
+        attempts.filter(move |(_, attempt)| attempt.gone_at().is_some_and(is_recent))
+    }
+
+    /// Returns those of them that are in a cluster.
+    pub(crate) fn recently_ended_in(&self, cluster: &ClusterName, now: UnixMs) -> impl Iterator<Item = &Attempt> {
+        self.recently_ended(now).map(|(_, attempt)| attempt).filter(move |attempt| attempt.cluster == *cluster)
+    }
+
+    /// Returns the most that each of them in these clusters has released, the latest first. It is not recorded how
+    /// many members an elastic attempt lost, so all count that it lacks of its maximum.
+    pub(crate) fn recently_released(
+        &self,
+        clusters: &BTreeSet<ClusterName>,
+        now: UnixMs,
+    ) -> impl Iterator<Item = Amounts> {
+        let ended = self.recently_ended(now).filter(|(_, attempt)| clusters.contains(&attempt.cluster));
+        ended.map(|(workload, attempt)| {
+            if attempt.ended_at.is_some() {
+                return holds(attempt.held());
+            }
+            let mut absent = Amounts::default();
+            for group in workload.elastic_groups(attempt) {
+                count_placed(group.placement, group.growth, |resource, amount| absent.add(resource, amount));
+            }
+            absent
+        })
     }
 
     /// Returns true if capacity on these nodes may become free with the next frame. It is not

@@ -125,7 +125,7 @@ impl History {
                 self.check_plan_variants(&plan, *limit)?;
                 let now = self.state.now.max(UnixMs(self.now));
                 let to_archive = self.state.to_archive(now, MAX_ENDED);
-                let (usable, whole) = reference_pools::fleet(&self.state, &self.fleet.capacity);
+                let (usable, whole) = super::reference_fleet::fleet(&self.state, &self.fleet.capacity, now);
                 let entitlements = reference_pools::entitlements(&self.state, &usable, &whole, now);
                 self.memory = plan.memory;
                 for binding in plan.bindings {

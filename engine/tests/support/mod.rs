@@ -10,6 +10,7 @@ pub mod one_cluster;
 pub mod operations;
 pub mod questions;
 pub mod reference_division;
+pub mod reference_fleet;
 pub mod reference_pools;
 pub mod reference_queue;
 pub mod script;

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use engine::State;
-use engine::capacity::Capacity;
 use engine::commands::Preemption;
 use engine::quota::division::PoolClaim;
 use engine::state::{Attempt, Workload};
@@ -20,7 +19,7 @@ use super::reference_queue::{counts_as, late_ms};
 /// Amounts by the name of the resource.
 pub type ResourceSums = BTreeMap<String, u64>;
 
-fn add(sums: &mut ResourceSums, resource_name: &str, amount: u64) {
+pub fn add(sums: &mut ResourceSums, resource_name: &str, amount: u64) {
     if amount > 0 {
         *sums.entry(resource_name.to_owned()).or_default() += amount;
     }
@@ -36,7 +35,7 @@ pub fn holds(workload: &Workload) -> ResourceSums {
     sums
 }
 
-fn add_group(sums: &mut ResourceSums, group: &GroupPlacement) {
+pub fn add_group(sums: &mut ResourceSums, group: &GroupPlacement) {
     for share in &group.nodes {
         let members = u64::from(share.members);
         add(sums, "cpu", group.each.cpu_milli * members);
@@ -191,48 +190,7 @@ pub fn check_tree(state: &State) -> Result<(), String> {
     }
 }
 
-/// Returns the usable clusters, and the resources that are divided among pools.
-pub fn fleet(state: &State, capacity: &Capacity) -> (BTreeSet<ClusterName>, ResourceSums) {
-    let usable: BTreeSet<ClusterName> = state
-        .clusters
-        .iter()
-        .filter(|(name, c)| c.lost_since.is_none() && capacity.clusters.contains_key(name))
-        .map(|(name, _)| name.clone())
-        .collect();
-    let mut fleet = ResourceSums::new();
-    for (name, cluster) in state.clusters.iter().filter(|(name, c)| usable.contains(*name) && c.cordon.is_none()) {
-        let frame = &capacity.clusters[name];
-        for node in frame.nodes.iter().filter(|n| n.state == protocol::capacity::NodeState::Ready) {
-            let mut free = node.free;
-            for attempt in state.workloads().filter_map(|w| w.attempts.last()) {
-                if attempt.ended_at.is_some() || attempt.cluster != *name {
-                    continue;
-                }
-                let leaving = attempt.resize.iter().flat_map(|resize| &resize.leaving);
-                let all = || attempt.placement.iter().chain(leaving).cloned().collect();
-                let other_incarnation = attempt.incarnation != cluster.incarnation;
-                let not_in_frame = if other_incarnation { all() } else { not_in_frame(attempt, frame.watermark) };
-                for group in &not_in_frame {
-                    for share in group.nodes.iter().filter(|s| s.node == node.name) {
-                        free = free.saturating_sub(&group.each.times(u64::from(share.members)));
-                    }
-                }
-            }
-            add(&mut fleet, "cpu", free.cpu_milli);
-            add(&mut fleet, "memory", free.memory_mib);
-            add(&mut fleet, "gpu", free.gpu_milli);
-            if let Some(sku) = &node.sku {
-                add(&mut fleet, &format!("gpu/{sku}"), free.gpu_milli);
-            }
-        }
-    }
-    for workload in state.workloads().filter(|w| lives_in(w, &usable)) {
-        holds(workload).iter().for_each(|(resource_name, amount)| add(&mut fleet, resource_name, *amount));
-    }
-    (usable, fleet)
-}
-
-fn lives_in(workload: &Workload, clusters: &BTreeSet<ClusterName>) -> bool {
+pub fn lives_in(workload: &Workload, clusters: &BTreeSet<ClusterName>) -> bool {
     workload.attempts.last().is_some_and(|a| a.ended_at.is_none() && clusters.contains(&a.cluster))
 }
 

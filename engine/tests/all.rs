@@ -13,6 +13,7 @@ mod golden_bytes;
 mod histories;
 mod hostile;
 mod idle;
+mod late_frames;
 mod levels;
 mod lifecycle;
 mod lists;

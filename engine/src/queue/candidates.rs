@@ -151,15 +151,15 @@ impl<'a> SchedulingPass<'a> {
         let cause = self.cause(&infeasible, &request.access);
         let may_fit_later = || infeasible.iter().filter(|cluster| cluster.may_fit_later);
         self.contended.extend(may_fit_later().map(|cluster| cluster.cluster.clone()));
-        // A workload that may start only as a backfill of its own pool gets no reservation, and nothing
-        // is preempted for it.
-        let (pools, pool) = (&self.context.state.pools, &request.class.pool);
-        let without_backfill = AdmissionRequest { may_use_reserved_quota: false, ..request.admission };
-        if self.ledger.shortfall(pools, pool, &needs(gang), without_backfill).is_some() {
-            return Unschedulable { cause, infeasible, reservation: None };
-        }
-        if let Some(reservation) = self.preempt_backfills(request) {
-            return Unschedulable { cause, infeasible, reservation: Some(reservation) };
+        // What was freed for a gang may be missing from the frame. The gang keeps those nodes, and nothing more is
+        // preempted for it.
+        if !self.reservations.awaits_frame(request.workload) {
+            if self.gets_no_reservation(request, gang) {
+                return Unschedulable { cause, infeasible, reservation: None };
+            }
+            if let Some(reservation) = self.preempt_backfills(request) {
+                return Unschedulable { cause, infeasible, reservation: Some(reservation) };
+            }
         }
         let reservation = self.reserve(request, gang, Some(&infeasible));
         // With several models to choose from, capacity could be freed on one that the workload
@@ -172,6 +172,14 @@ impl<'a> SchedulingPass<'a> {
             self.add_blocked(request, gang.to_vec(), clusters, VictimScope::AllPools);
         }
         Unschedulable { cause, infeasible, reservation }
+    }
+
+    /// Returns true for a workload that may start only as a backfill of its own pool. It gets no reservation, and
+    /// nothing is preempted for it.
+    fn gets_no_reservation(&self, request: &PlacementRequest<'a>, gang: &[GroupNeed]) -> bool {
+        let (pools, pool) = (&self.context.state.pools, &request.class.pool);
+        let without_backfill = AdmissionRequest { may_use_reserved_quota: false, ..request.admission };
+        self.ledger.shortfall(pools, pool, &needs(gang), without_backfill).is_some()
     }
 
     /// Handles a gang that exceeds its pool's quota: a part of the quota is reserved for it.

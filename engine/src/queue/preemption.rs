@@ -70,8 +70,9 @@ impl<'a> SchedulingPass<'a> {
         has_handled_all: bool,
     ) -> (Vec<Preemption>, PlannerMemory) {
         let state = self.context.state;
-        let blocked: Vec<BlockedGang<'a>> = std::mem::take(&mut self.blocked);
+        let mut blocked: Vec<BlockedGang<'a>> = std::mem::take(&mut self.blocked);
         let mut memory = self.remember(before, &blocked);
+        blocked.retain(|gang| !self.reservations.awaits_frame(gang.workload));
         let for_backfills = std::mem::take(&mut self.backfill_preemptions);
         let may_reclaim = !state.pools.is_unconfigured() || !state.indices.elastic.is_empty();
         if !may_reclaim && blocked.is_empty() {

@@ -67,6 +67,8 @@ pub(super) struct ActiveReservations<'a> {
     /// How many attempts have been looked at.
     looked_at: usize,
     ends: ExpectedEnds<'a>,
+    /// Gangs whose victims have just ended. The frame may still show that capacity as used.
+    awaiting_frame: BTreeSet<&'a WorkloadKey>,
 }
 
 /// The reserved nodes that a workload may use.
@@ -135,8 +137,9 @@ impl<'a> SchedulingPass<'a> {
         let (reserved, until) = self.reservations.reserve(&mut self.placer, self.context, before, &wanted)?;
         let holder = ReservationHolder::of(workload);
         // Its nodes may be due already, but not its quota: workloads that use that elsewhere are preempted
-        // as soon as the gang can start.
-        let quota = ReservedQuota { gang: needs(gang), holder, backfill_until: until, is_due: false };
+        // as soon as the gang can start. Once its victims have ended, that would be at once.
+        let is_due = self.reservations.awaits_frame(workload);
+        let quota = ReservedQuota { gang: needs(gang), holder, backfill_until: until, is_due };
         self.ledger.reserve(&workload.pool, quota);
         Some(Box::new(reserved))
     }
@@ -153,12 +156,15 @@ impl<'a> ActiveReservations<'a> {
     /// start.
     pub(super) fn restore(
         placer: &mut Placer<'a>,
-        context: PlanContext<'_>,
+        context: PlanContext<'a>,
         ledger: &Ledger,
         remembered: &Reservations,
     ) -> Self {
         let PlanContext { state, now } = context;
         let mut active = Self::default();
+        if !remembered.is_empty() {
+            active.awaiting_frame = state.recent_preemptors(now);
+        }
         for (uid, reservation) in remembered {
             let workload = state.by_uid.get(uid).and_then(|key| state.workload(key));
             let waits = |w: &&Workload| w.phase == Phase::Queued && w.not_before.is_none_or(|until| until <= now);
@@ -192,7 +198,7 @@ impl<'a> ActiveReservations<'a> {
                 uid: *uid,
                 backfill_until: reservation.start.filter(|start| *start > now),
                 reservation: Some(reservation.clone()),
-                is_due: start.is_some_and(|start| start.waits_for == 0),
+                is_due: start.is_some_and(|start| start.waits_for == 0) || active.awaits_frame(workload),
             });
         }
         active.looked_at = 0;
@@ -207,6 +213,11 @@ impl<'a> ActiveReservations<'a> {
     /// Returns whether a workload has a reservation.
     pub(super) fn has(&self, uid: Uid) -> bool {
         self.index_of(uid).is_some()
+    }
+
+    /// Returns whether the victims of a gang have just ended.
+    pub(super) fn awaits_frame(&self, gang: &Workload) -> bool {
+        self.awaiting_frame.contains(&gang.key)
     }
 
     /// Returns the queue keys of a pool's workloads that have a reservation.
@@ -367,6 +378,10 @@ impl<'a> ActiveReservations<'a> {
             None => None,
         };
         let (cluster, start) = match (kept, new) {
+            // By a late frame the gang seems to wait for other attempts on its nodes.
+            (Some((cluster, kept)), _) if kept.waits_for > 0 && self.awaits_frame(workload) => {
+                (cluster, EarliestStart::with_next_frame(kept.rows, now))
+            }
             (Some(kept), Some(new)) => {
                 let moves = match is_late {
                     true => new.1.waits_for < kept.1.waits_for,
@@ -509,7 +524,7 @@ fn start_on_reserved<'a>(
     start.or_else(|| {
         let is_reserved = |name: &_| rows.iter().any(|row| target.node(*row).is_some_and(|node| node.name == *name));
         let settles = context.state.may_free_capacity_on(&target.cluster.info.name, context.now, is_reserved);
-        settles.then(|| EarliestStart { rows: rows.to_vec(), at: Some(context.now), waits_for: 0, last: None })
+        settles.then(|| EarliestStart::with_next_frame(rows.to_vec(), context.now))
     })
 }
 

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use protocol::ids::{ClusterName, NodeName, UnixMs};
+use protocol::ids::{ClusterName, NodeName, UnixMs, WorkloadKey};
 use protocol::pool::Amounts;
 
 use super::usage::{count_placed, holds};
@@ -61,6 +61,12 @@ impl State {
             }
             absent
         })
+    }
+
+    /// Returns the gangs for which some of them were preempted.
+    pub(crate) fn recent_preemptors(&self, now: UnixMs) -> BTreeSet<&WorkloadKey> {
+        let preemptions = self.recently_ended(now).filter_map(|(w, attempt)| w.preempted_for(attempt.number));
+        preemptions.map(|(gang, _)| gang).collect()
     }
 
     /// Returns true if capacity on these nodes may become free with the next frame. It is not

@@ -11,10 +11,11 @@ use protocol::workload::WorkloadSpec;
 
 use super::{Fleet, cluster, group, info, key, node, report, resources, script, uid};
 
+#[derive(Clone)]
 pub struct OneCluster {
     pub state: State,
     pub fleet: Fleet,
-    memory: PlannerMemory,
+    pub memory: PlannerMemory,
     pub now_ms: u64,
 }
 
@@ -71,6 +72,11 @@ impl OneCluster {
     /// Makes a plan with the current capacity, and commits its bindings.
     pub fn plan(&mut self) -> Plan {
         self.fleet.catch_up(&self.state, "eu-1");
+        self.plan_before_next_frame()
+    }
+
+    /// Makes a plan with the capacity of the last one, and commits its bindings.
+    pub fn plan_before_next_frame(&mut self) -> Plan {
         let plan = self.preview_plan();
         self.memory = plan.memory.clone();
         for binding in &plan.bindings {

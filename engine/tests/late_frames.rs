@@ -1,0 +1,116 @@
+//! The planner usually learns of an end before a capacity frame shows its capacity as free. A plan in between must
+//! not cost a gang its turn, or anybody their work.
+
+use crate::support::one_cluster::OneCluster;
+use crate::support::*;
+use engine::Phase;
+use engine::commands::Binding;
+use engine::plan::Plan;
+use engine::reasons::{WaitCause, Waiting};
+use proptest::prelude::*;
+use protocol::control::AttemptState;
+use protocol::ids::Uid;
+
+const GPUS: u64 = 8;
+const POOLS: [&str; 2] = ["ads", "maps"];
+
+#[derive(Debug, Clone)]
+enum Event {
+    Submit {
+        pool: usize,
+        members: u32,
+        gpus: u64,
+        priority: i32,
+    },
+    /// One of the running workloads succeeds.
+    End(prop::sample::Index),
+    /// This many seconds pass.
+    Wait(u64),
+}
+
+fn event() -> impl Strategy<Value = Event> {
+    let size = prop_oneof![4 => (Just(1), 1..=4u64), 1 => (1..=3u32, 4..=GPUS)];
+    let submit = (0..POOLS.len(), size, 0..=1).prop_map(|(pool, (members, gpus), priority)| Event::Submit {
+        pool,
+        members,
+        gpus,
+        priority,
+    });
+    let wait = prop::sample::select(&[40, 1_000_000][..]).prop_map(Event::Wait);
+    prop_oneof![6 => submit, 2 => any::<prop::sample::Index>().prop_map(Event::End), 2 => wait]
+}
+
+/// Makes a plan with a current frame, and lets the workloads run that it places.
+fn plan_and_run(cluster: &mut OneCluster) -> Plan {
+    let plan = cluster.plan();
+    plan.bindings.iter().for_each(|binding| cluster.report(binding.key.name.as_str(), AttemptState::Running));
+    cluster.fleet.catch_up(&cluster.state, "eu-1");
+    plan
+}
+
+fn places(plan: &Plan, gang: Uid) -> bool {
+    plan.bindings.iter().any(|binding| binding.uid == gang)
+}
+
+/// Checks that a late frame leaves a gang what was freed for it, if that lets it start.
+fn check_after_preemption(cluster: &OneCluster, gang: Uid) -> Result<(), TestCaseError> {
+    let (timely, late) = (cluster.clone().plan(), cluster.clone().plan_before_next_frame());
+    if !places(&timely, gang) {
+        return Ok(());
+    }
+    // A gang that is outranked keeps no reservation, whatever the frame shows.
+    let first = late.waiting.get(&gang).filter(|waiting| waiting.place == 1);
+    prop_assert!(first.is_none_or(|waiting| waiting.reserved.is_some()), "its reservation is lost: {first:?}");
+    let is_in_its_way = |binding: &&Binding| binding.decision.bypassed.iter().any(|holder| holder.uid == gang);
+    prop_assert_eq!(late.bindings.iter().find(is_in_its_way), None, "a backfill takes its place");
+    prop_assert_eq!(late.preemptions.iter().find(|more| more.by_uid == gang), None, "more is preempted for it");
+    Ok(())
+}
+
+/// Checks that a late frame costs no gang with a reservation its quota. Only those count that are first in their
+/// queues: for others it depends on what the plan places before them.
+fn check_after_end(cluster: &OneCluster) -> Result<(), TestCaseError> {
+    let (timely, late) = (cluster.clone().plan(), cluster.clone().plan_before_next_frame());
+    let lacks_quota = |waiting: &Waiting| waiting.place == 1 && matches!(waiting.cause, WaitCause::Quota(_));
+    for (gang, _) in cluster.memory.reserved() {
+        let (timely, late) = (timely.waiting.get(&gang), late.waiting.get(&gang));
+        prop_assert_eq!(late.is_some_and(lacks_quota), timely.is_some_and(lacks_quota), "{:?}", late);
+    }
+    Ok(())
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn cost_no_gang_its_turn(nodes in 2..5usize, events in prop::collection::vec(event(), 10..40)) {
+        let pools = [(POOLS[0], "gpu=0/-/1"), (POOLS[1], "within gpu=0/-/1")];
+        let mut cluster = OneCluster::new(nodes, GPUS, &pools, 30_000);
+        for (number, event) in events.iter().enumerate() {
+            cluster.now_ms += 3_000;
+            match *event {
+                Event::Submit { pool, members, gpus, priority } => {
+                    cluster.submit(&format!("w{number}"), (members, gpus), |spec| {
+                        (spec.pool, spec.priority) = (Some(script::pool(POOLS[pool]).into()), priority);
+                    });
+                }
+                Event::End(index) => {
+                    let running = cluster.state.workloads().filter(|workload| workload.phase == Phase::Running);
+                    let running: Vec<String> = running.map(|workload| workload.key.name.to_string()).collect();
+                    if !running.is_empty() {
+                        cluster.report(&running[index.index(running.len())], AttemptState::Succeeded);
+                        check_after_end(&cluster)?;
+                    }
+                }
+                Event::Wait(seconds) => cluster.now_ms += seconds * 1_000,
+            }
+            // The bindings of a plan may have made its preemption stale.
+            if let Some(preemption) = plan_and_run(&mut cluster).preemptions.first()
+                && cluster.preempt(preemption).is_ok()
+            {
+                check_after_preemption(&cluster, preemption.by_uid)?;
+                plan_and_run(&mut cluster);
+            }
+        }
+    }
+}

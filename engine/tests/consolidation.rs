@@ -96,6 +96,16 @@ impl World {
         plan
     }
 
+    /// Makes the plans after a consolidation. The moved workloads have ended.
+    fn restart(&mut self, is_frame_late: bool) {
+        if is_frame_late {
+            self.0.plan_before_next_frame();
+        }
+        // Workloads that are ahead of the gang get the rest of its nodes only in the second plan.
+        self.plan(200);
+        self.plan(200);
+    }
+
     fn phase(&self, name: &str) -> Phase {
         self.0.state.workloads[&key(name)].phase
     }
@@ -123,6 +133,7 @@ proptest! {
         count in 1..4u32,
         gpus in 5..=GPUS,
         order in prop::sample::select(&["submitted", "least"][..]),
+        is_frame_late: bool,
     ) {
         let mut world = World::new(nodes, &smalls, order);
         world.plan(HOUR);
@@ -140,9 +151,7 @@ proptest! {
             prop_assert!(order == "least" || smalls.iter().any(|small| small.pool != "all"));
             return Ok(());
         }
-        // By now their nodes are free, and the delay after a preemption is over.
-        world.plan(5_000);
-        world.plan(60_000);
+        world.restart(is_frame_late);
         prop_assert_eq!(world.0.state.queue_length(), 0, "a moved workload waits");
         prop_assert_eq!(world.phase("gang"), Phase::Bound);
     }
@@ -178,4 +187,50 @@ fn nobody_moves_before_the_gang_has_lost_as_much_by_waiting() {
     // of waiting.
     assert!(world.plan(2 * HOUR).preemptions.is_empty());
     assert_eq!(world.plan(HOUR / 2).preemptions.len(), 1);
+}
+
+/// Workloads by node, GPUs, priority and pool.
+type Running<'a> = &'a [(usize, u64, i32, &'static str)];
+
+/// Returns how many workloads wait after a consolidation for a gang, or `None` if there is none.
+fn waiting_after_consolidation(running: Running<'_>, (count, gpus): (u32, u64), is_frame_late: bool) -> Option<usize> {
+    let small = |&(node, gpus, priority, pool)| Small { node, gpus, non_preemptible: false, priority, pool };
+    let smalls: Vec<Small> = running.iter().map(small).collect();
+    let nodes = smalls.iter().map(|small| small.node + 1).max().unwrap();
+    let mut world = World::new(nodes, &smalls, "submitted");
+    world.submit_gang(count, gpus);
+    world.plan(1_000);
+    world.plan(1_000 * HOUR).preemptions.first()?;
+    world.restart(is_frame_late);
+    Some(world.0.state.queue_length())
+}
+
+#[test]
+fn a_moved_workload_reserves_no_node_that_another_needs() {
+    // The two GPUs of `more` fit only beside the gang, and the single one of `all` must go to node 2.
+    let running = [
+        (2, 4, 0, "all"),
+        (2, 3, 0, "all"),
+        (1, 1, 0, "more"),
+        (0, 3, 0, "all"),
+        (1, 2, 2, "all"),
+        (0, 1, 0, "all"),
+        (1, 2, 0, "more"),
+        (3, 1, 0, "all"),
+    ];
+    assert_eq!(waiting_after_consolidation(&running, (3, 5), false), Some(0));
+    assert_eq!(waiting_after_consolidation(&running, (3, 5), true), Some(0));
+}
+
+#[test]
+fn a_moved_workload_does_not_return_to_its_node_while_the_frame_is_late() {
+    assert_eq!(waiting_after_consolidation(&[(1, 1, 2, "all"), (1, 3, 0, "more")], (2, 5), true), Some(0));
+}
+
+#[test]
+fn nobody_moves_if_the_order_of_restarts_would_leave_one_without_a_node() {
+    // The three GPUs fit only on node 1. If the frame is late, the two GPUs come first and take it.
+    let running =
+        [(1, 4, 1, "more"), (0, 1, 1, "all"), (3, 1, 0, "all"), (0, 2, 1, "more"), (2, 3, 1, "more"), (0, 1, 2, "all")];
+    assert_eq!(waiting_after_consolidation(&running, (3, 6), true), None);
 }

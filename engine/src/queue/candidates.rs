@@ -174,12 +174,16 @@ impl<'a> SchedulingPass<'a> {
         Unschedulable { cause, infeasible, reservation }
     }
 
-    /// Returns true for a workload that may start only as a backfill of its own pool. It gets no reservation, and
-    /// nothing is preempted for it.
+    /// Returns true for a workload that gets no reservation, and for which nothing is preempted:
+    ///
+    /// - It may start only as a backfill of its own pool.
+    /// - It was moved for a gang, and waits for what that leaves of its nodes. If it reserved other nodes, those
+    ///   that were moved with it would avoid these, and could take its place.
     fn gets_no_reservation(&self, request: &PlacementRequest<'a>, gang: &[GroupNeed]) -> bool {
         let (pools, pool) = (&self.context.state.pools, &request.class.pool);
         let without_backfill = AdmissionRequest { may_use_reserved_quota: false, ..request.admission };
         self.ledger.shortfall(pools, pool, &needs(gang), without_backfill).is_some()
+            || self.was_moved_for_due_gang(request.workload)
     }
 
     /// Handles a gang that exceeds its pool's quota: a part of the quota is reserved for it.

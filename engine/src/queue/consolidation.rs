@@ -7,34 +7,28 @@
 //!
 //! - Each moved workload is smaller than the gang, and none of the gang's pool ranks higher. All of
 //!   them fit on other nodes of their cluster at once, within the quota of their pools, and no
-//!   queued workload gets either first.
+//!   queued workload gets either first (`restarts`).
 //! - They lose less work than the gang has lost by waiting: its size times the time for which it
 //!   has been blocked. So the waiting and the lost work cost at most about twice as much as with
 //!   knowledge of the future (the ski rental problem).
 //! - The gang has a reservation, and fits its pool's quota.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use protocol::ids::{ClusterName, PoolName, UnixMs};
-use protocol::pool::{Amounts, Resource};
-use protocol::workload::{GroupNeed, Preemptible};
+use protocol::ids::{ClusterName, UnixMs};
+use protocol::pool::Resource;
+use protocol::workload::Preemptible;
 
 use super::preemption::{BlockedGang, Freed, VictimScope, VictimsByCluster};
-use super::reservations::{ReservationAccess, reservation_for_now};
-use super::victims::{VictimCandidate, VictimQuery, Victims, assignments, fits_after_pending_ends};
+use super::reservations::reservation_for_now;
+use super::restarts::Rehearsal;
+use super::victims::{VictimCandidate, VictimQuery, Victims, fits_after_pending_ends};
 use super::{LiveWorkload, SchedulingPass};
 use crate::commands::Preemption;
-use crate::placement::clusters::TargetCluster;
-use crate::placement::evaluation::allocate;
-use crate::placement::fit::{BestFit, Scorer};
-use crate::placement::free_capacity::{AVOIDED, ReservationId};
-use crate::placement::price::affordable_gangs;
 use crate::quota::admission::AdmissionRequest;
 use crate::quota::reclaim::{Preemptor, ReclaimRights};
 use crate::state::attained_service::{size, size_of_gang};
 use crate::state::planner_memory::{PlannerMemory, Reservation};
-use crate::state::usage::{holds, needs};
-use crate::state::{QueueKey, Workload};
+use crate::state::usage::holds;
+use crate::state::{PreemptionReason, Workload};
 
 /// The time between two searches, in ms: each looks at all attempts of a cluster.
 const SEARCH_INTERVAL_MS: u64 = 10_000;
@@ -134,15 +128,25 @@ impl<'a> SchedulingPass<'a> {
         if !self.fit_quota_again(&moved) {
             return None;
         }
-        let order = self.order_of_restarts(gang.workload, &moved);
         let target = self.placer.targets.get_mut(name)?;
-        let scorer = target.scorer(&self.placer.waste_model);
-        if !fit_beside_gang(target, &scorer, gang, &access, &set.rows, &moved, &order) {
+        let (ledger, scorer) = (&self.ledger, &target.scorer(&self.placer.waste_model));
+        let rehearsal = Rehearsal { context, ledger, scorer, gang, rows: &set.rows, access: &access, moved: &moved };
+        if !rehearsal.all_start(target) {
             return None;
         }
         let reservation = reservation_for_now(self.placer.targets.get(name)?, &set.rows, now);
         let growth = moved.iter().map(|(_, attempt)| size(&attempt.placement)).fold(0, u64::saturating_add);
         Some(Consolidation { lost_work: set.loss().work, growth, moved: set.freed(), reservation })
+    }
+
+    /// Returns whether a workload was moved for a gang that is about to start.
+    pub(super) fn was_moved_for_due_gang(&self, workload: &Workload) -> bool {
+        let Some((gang, PreemptionReason::Consolidated)) =
+            workload.attempts.last().and_then(|attempt| workload.preempted_for(attempt.number))
+        else {
+            return false;
+        };
+        self.reservations.is_due(gang)
     }
 
     /// Returns whether all of these workloads fit their pools' quotas again, parts of which may be
@@ -159,71 +163,4 @@ impl<'a> SchedulingPass<'a> {
             fits
         })
     }
-
-    /// Returns the order in which the planner will place the gang and the moved workloads (as in
-    /// `order`).
-    fn order_of_restarts(&self, gang: &'a Workload, moved: &[LiveWorkload<'a>]) -> Vec<&'a Workload> {
-        let (state, pools) = (self.context.state, &self.context.state.pools);
-        let mut ledger = self.ledger.without(pools, moved.iter().copied());
-        let mut queues: BTreeMap<&PoolName, BTreeMap<QueueKey, (&'a Workload, Amounts)>> = BTreeMap::new();
-        for (workload, attempt) in moved {
-            let key = QueueKey::when_queued_again(workload, pools, self.context.now);
-            queues.entry(&workload.pool).or_default().insert(key, (*workload, holds(attempt.held())));
-        }
-        queues.entry(&gang.pool).or_default().insert(QueueKey::of(gang), (gang, needs(&gang.spec.gang())));
-        let first = |pool: &PoolName, queue: &BTreeMap<QueueKey, (&Workload, Amounts)>| {
-            let waiting = state.indices.usage.get(pool).and_then(|usage| usage.queue.keys().next());
-            waiting.into_iter().chain(queue.keys().next()).min().map(QueueKey::order)
-        };
-        let first: BTreeMap<&PoolName, Option<u64>> =
-            queues.iter().map(|(pool, queue)| (*pool, first(pool, queue))).collect();
-        let mut order = vec![];
-        while let Some(pool) = queues.keys().copied().min_by_key(|pool| (ledger.ratio(pool), first.get(pool))) {
-            let Some((_, (workload, held))) = queues.get_mut(pool).and_then(BTreeMap::pop_first) else {
-                queues.remove(pool);
-                continue;
-            };
-            order.push(workload);
-            ledger.allocate(pools, pool, &held, workload.spec.preemptible);
-        }
-        order
-    }
-}
-
-/// Returns whether all moved workloads start again beside the gang, as the planner will place them:
-/// one after the other, first on nodes that are not reserved for the gang, then wherever it leaves
-/// room. Free capacity is restored afterwards.
-fn fit_beside_gang(
-    target: &mut TargetCluster<'_>,
-    scorer: &dyn Scorer,
-    gang: &BlockedGang<'_>,
-    access: &ReservationAccess,
-    rows_of_gang: &BTreeSet<u32>,
-    moved: &[LiveWorkload<'_>],
-    order: &[&Workload],
-) -> bool {
-    let (checkpoint, rows) = (target.free_capacity.checkpoint(), target.node_rows());
-    moved.iter().for_each(|(_, attempt)| target.release(&rows, &attempt.placement));
-    // The moved workloads may use what the gang may use: it gives up its reservation elsewhere with
-    // the consolidation.
-    let starts = |target: &mut TargetCluster<'_>, workload: &Workload| {
-        let gang = workload.spec.gang();
-        let mut options = affordable_gangs(target, &workload.spec, &gang).into_iter();
-        options.any(|option| place(target, &option, access, scorer))
-    };
-    let (before, from_gang) = order.split_at(order.iter().position(|w| w.uid == gang.workload.uid).unwrap_or(0));
-    let reserved: Vec<(u32, Option<ReservationId>)> =
-        rows_of_gang.iter().map(|row| (*row, target.free_capacity.reserved_for(*row))).collect();
-    reserved.iter().for_each(|(row, _)| target.free_capacity.reserve_for(*row, Some(AVOIDED)));
-    let left: Vec<&Workload> = before.iter().copied().filter(|workload| !starts(target, workload)).collect();
-    reserved.iter().for_each(|(row, id)| target.free_capacity.reserve_for(*row, *id));
-    let behind = from_gang.iter().skip(1).copied();
-    let fits = place(target, &gang.gang, access, &BestFit) && behind.chain(left).all(|w| starts(target, w));
-    target.free_capacity.roll_back_to(checkpoint);
-    fits
-}
-
-/// Allocates capacity to a gang if it fits.
-fn place(target: &mut TargetCluster<'_>, gang: &[GroupNeed], access: &ReservationAccess, scorer: &dyn Scorer) -> bool {
-    assignments(target, gang, access, scorer).map(|assignments| allocate(target, gang, &assignments)).is_some()
 }

@@ -56,6 +56,7 @@ pub(crate) mod order;
 mod preemption;
 mod request;
 mod reservations;
+mod restarts;
 mod victim_search;
 mod victims;
 

@@ -220,6 +220,11 @@ impl<'a> ActiveReservations<'a> {
         self.awaiting_frame.contains(&gang.key)
     }
 
+    /// Returns whether a gang has a reservation, and waits only for attempts that are ending.
+    pub(super) fn is_due(&self, gang: &WorkloadKey) -> bool {
+        self.all.iter().any(|active| active.key == *gang && active.reservation.is_some() && active.is_due)
+    }
+
     /// Returns the queue keys of a pool's workloads that have a reservation.
     pub(super) fn queued<'s>(&'s self, state: &'s State, pool: &'s PoolName) -> impl Iterator<Item = QueueKey> + 's {
         let keys = self.all.iter().filter(|active| active.reservation.is_some()).map(|active| &active.key);

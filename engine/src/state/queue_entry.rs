@@ -59,7 +59,7 @@ pub(crate) struct ClusterRequirements {
 }
 
 impl EquivalenceClass {
-    fn of(workload: &Workload) -> Self {
+    pub(crate) fn of(workload: &Workload) -> Self {
         let (spec, namespace) = (&workload.spec, &workload.key.namespace);
         let required = spec.data.iter().filter(|need| need.require);
         let mut data: Vec<DataKey> = required.map(|need| need.data.clone()).collect();

@@ -151,8 +151,8 @@ impl<'a> SchedulingPass<'a> {
         let cause = self.cause(&infeasible, &request.access);
         let may_fit_later = || infeasible.iter().filter(|cluster| cluster.may_fit_later);
         self.contended.extend(may_fit_later().map(|cluster| cluster.cluster.clone()));
-        // What was freed for a gang may be missing from the frame. The gang keeps those nodes, and nothing more is
-        // preempted for it.
+        // Just after a gang's victims end, the frame may still show their nodes as used. The gang keeps its
+        // reservation then, and preempts nothing more.
         if !self.reservations.awaits_frame(request.workload) {
             if self.gets_no_reservation(request, gang) {
                 return Unschedulable { cause, infeasible, reservation: None };
@@ -177,8 +177,8 @@ impl<'a> SchedulingPass<'a> {
     /// Returns true for a workload that gets no reservation, and for which nothing is preempted:
     ///
     /// - It may start only as a backfill of its own pool.
-    /// - It was moved for a gang, and waits for what that leaves of its nodes. If it reserved other nodes, those
-    ///   that were moved with it would avoid these, and could take its place.
+    /// - It is moving for a gang, and needs the room beside that gang. A reservation elsewhere would divert the
+    ///   other moved workloads into that room.
     fn gets_no_reservation(&self, request: &PlacementRequest<'a>, gang: &[GroupNeed]) -> bool {
         let (pools, pool) = (&self.context.state.pools, &request.class.pool);
         let without_backfill = AdmissionRequest { may_use_reserved_quota: false, ..request.admission };

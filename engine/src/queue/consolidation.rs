@@ -139,7 +139,7 @@ impl<'a> SchedulingPass<'a> {
         Some(Consolidation { lost_work: set.loss().work, growth, moved: set.freed(), reservation })
     }
 
-    /// Returns whether a workload was moved for a gang that is about to start.
+    /// Returns whether a workload is moving for a gang that is about to start.
     pub(super) fn was_moved_for_due_gang(&self, workload: &Workload) -> bool {
         let Some((gang, PreemptionReason::Consolidated)) =
             workload.attempts.last().and_then(|attempt| workload.preempted_for(attempt.number))

@@ -69,7 +69,7 @@ impl Rehearsal<'_, '_> {
             open_nodes_of_gang(target);
             self.place(target, &self.gang.gang)
         });
-        // Those that were ahead of the gang and found no other node get what it leaves of its own.
+        // Workloads ahead of the gang can use the room beside it only in the next plan.
         queues.plan(|workload| !is_gang(workload) && self.restart(target, workload));
         target.free_capacity.roll_back_to(checkpoint);
         queues.are_empty()
@@ -91,7 +91,7 @@ impl Rehearsal<'_, '_> {
 struct Queued<'a> {
     workload: &'a Workload,
     class: EquivalenceClass,
-    /// What it will hold.
+    /// The resources that it holds once it starts.
     holds: Amounts,
 }
 

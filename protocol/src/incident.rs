@@ -62,6 +62,25 @@ impl NodeIncident {
     }
 }
 
+/// Begins the message of a [`Refusal`]. Must not change, because several releases read it.
+const REFUSED: &str = "the scheduler refused ";
+
+/// The planned nodes on which the cluster's scheduler did not accept members.
+#[derive(Debug, Clone, PartialEq, Eq, Record)]
+pub struct Refusal {
+    /// The nodes.
+    pub nodes: Vec<NodeName>,
+}
+
+impl Refusal {
+    /// Returns the final state of an attempt that was withdrawn for this. `details` quotes the scheduler.
+    pub fn failure(&self, details: &str) -> AttemptState {
+        let nodes: Vec<&str> = self.nodes.iter().map(NodeName::as_str).collect();
+        let message = format!("{REFUSED}{}: {details}", nodes.join(", "));
+        AttemptState::Failed { class: FailureClass::Capacity, message, exit_code: None }
+    }
+}
+
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {

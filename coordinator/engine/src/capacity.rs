@@ -11,6 +11,8 @@ use protocol::kubernetes::{NodeTraits, Taint};
 use protocol::resources::Resources;
 use protocol::sku::Sku;
 
+use crate::facts::ClusterFacts;
+
 /// The age from which on a frame is too old for placements, in ms.
 pub const FRESH_MS: u64 = 10_000;
 /// Devices whose activity is below this count as idle, in percent.
@@ -54,12 +56,16 @@ pub struct ClusterCapacity {
 /// The nodes of a cluster by row. They can be used like a vector. Copies share their memory until
 /// one of them is changed.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct Nodes(Arc<Vec<NodeCapacity>>);
+pub struct Nodes {
+    rows: Arc<Vec<NodeCapacity>>,
+    /// Their scheduling facts. `None` outside Kubernetes, and if the agent is older than 0.3.0.
+    pub facts: Option<Arc<ClusterFacts>>,
+}
 
 impl Nodes {
     /// Returns true if these are an unchanged copy of the others. Equal nodes need not be.
     pub(crate) fn is_copy_of(&self, others: &Nodes) -> bool {
-        Arc::ptr_eq(&self.0, &others.0)
+        Arc::ptr_eq(&self.rows, &others.rows)
     }
 }
 
@@ -67,25 +73,25 @@ impl Deref for Nodes {
     type Target = Vec<NodeCapacity>;
 
     fn deref(&self) -> &Self::Target {
-        &self.0
+        &self.rows
     }
 }
 
 impl DerefMut for Nodes {
     fn deref_mut(&mut self) -> &mut Self::Target {
-        Arc::make_mut(&mut self.0)
+        Arc::make_mut(&mut self.rows)
     }
 }
 
 impl std::fmt::Debug for Nodes {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.0.fmt(f)
+        self.rows.fmt(f)
     }
 }
 
 impl From<Vec<NodeCapacity>> for Nodes {
     fn from(nodes: Vec<NodeCapacity>) -> Self {
-        Self(Arc::new(nodes))
+        Self { rows: Arc::new(nodes), facts: None }
     }
 }
 

@@ -14,6 +14,7 @@ pub mod capacity;
 pub mod commands;
 pub mod data;
 pub mod effects;
+pub mod facts;
 pub mod level;
 mod placement;
 pub mod plan;

@@ -1,15 +1,21 @@
 //! Resource requests and scheduling constraints of pods, by Kubernetes' rules. Agents use them for
 //! running pods and nodes, the coordinator to read manifests, so both get the same result.
 
+mod facts;
+mod label_set;
 mod labels;
 mod names;
 mod pod_requests;
+mod pod_rules;
 mod quantity;
 mod scheduling;
 
+pub use facts::{CountedResource, ForeignPod, NodeFacts, ObjectFacts, ObjectKey};
+pub use label_set::{Label, LabelSet};
 pub use labels::*;
 pub use names::{is_dns_name, is_extended, is_label_key, is_label_value, is_other_accelerator};
 pub use pod_requests::Takes;
+pub use pod_rules::*;
 pub use quantity::{BadQuantity, Quantity, Round};
 pub use scheduling::{LabelOperator, LabelRequirement, Mismatch, NodeTraits, PodConstraints, Taint, Toleration};
 

@@ -8,7 +8,7 @@ use std::str::FromStr;
 use record::Record;
 use serde::{Deserialize, Serialize};
 
-use super::{ARCH, ARM};
+use super::{ARCH, ARM, PodRules};
 
 /// The properties of a node that decide which pods may use it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Record)]
@@ -26,7 +26,7 @@ pub struct NodeTraits {
 }
 
 /// A taint of a node.
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Record)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Record)]
 pub struct Taint {
     /// Its key.
     pub key: String,
@@ -174,6 +174,10 @@ pub struct PodConstraints {
     pub resources: BTreeMap<String, u64>,
     /// True if the order of the accepted GPU models is no preference.
     pub has_equal_models: bool,
+    /// Its other hard rules, if it has any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[n(5, default, level = 7)]
+    pub rules: Option<Box<PodRules>>,
 }
 
 /// The reason why a pod can't use a node.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{GroupNeed, GroupSpec, HeadSpec, NativeManifest, WorkloadSpec};
 use crate::ids::GroupName;
-use crate::kubernetes::PodConstraints;
+use crate::kubernetes::{LabelSet, PodConstraints};
 use crate::resources::Resources;
 use crate::sku::Sku;
 
@@ -15,6 +15,18 @@ impl WorkloadSpec {
             Some(manifest) => manifest.gang()?.groups.iter().find(|need| need.name == *group)?.constraints.clone(),
             None => self.pod_template.as_ref()?.constraints_of(group),
         }
+    }
+
+    /// Returns the labels that a group's pods get from their author and their controller.
+    pub fn labels_of(&self, group: &GroupName) -> Option<Arc<LabelSet>> {
+        self.manifest.as_ref()?.gang()?.labels.get(group).cloned()
+    }
+
+    /// Returns true if its pods have hard rules that the planner does not know, because its manifest was read by an
+    /// earlier release or for an earlier feature level.
+    pub fn has_unplanned_rules(&self) -> bool {
+        let groups = |manifest: &NativeManifest| manifest.gang().map(|gang| gang.groups.clone());
+        self.manifest.as_ref().is_some_and(|stored| groups(stored) != groups(&NativeManifest::new(&stored.object())))
     }
 
     /// Returns the gang: all groups with the members that start together. They all start in one

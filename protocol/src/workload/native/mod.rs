@@ -19,6 +19,7 @@ mod template;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use record::Record;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -28,6 +29,7 @@ use self::field::{Findings, ManifestField};
 use super::{Framework, GRACE_PERIOD, GroupNeed, MAX_GRACE_PERIOD, SpecError, WorkloadSpec};
 use crate::api::{API_VERSION, Metadata, WorkloadObject};
 use crate::ids::{BadName, GroupName, Namespace, PoolName, WorkloadName};
+use crate::kubernetes::LabelSet;
 use crate::pool::PoolPath;
 use crate::resources::Span;
 
@@ -80,12 +82,23 @@ pub struct NativeGang {
     /// The grace periods of the groups that state one.
     #[n(5, default, level = 4)]
     pub grace_periods: BTreeMap<GroupName, Span>,
+    /// The labels of each group's pods. They are no part of the groups, which are equal for the jobs of a sweep.
+    #[n(6, default, level = 7)]
+    pub labels: BTreeMap<GroupName, Arc<LabelSet>>,
 }
 
 impl NativeGang {
     fn new(framework: Framework) -> Self {
         let (groups, max_members, grace_periods) = Default::default();
-        Self { framework, groups, max_members, keeps_name: false, needs_level_3: false, grace_periods }
+        Self {
+            framework,
+            groups,
+            max_members,
+            keeps_name: false,
+            needs_level_3: false,
+            grace_periods,
+            labels: BTreeMap::new(),
+        }
     }
 
     /// Adds a group, whose grace period is in the first of these specifications that has one.

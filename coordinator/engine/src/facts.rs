@@ -1,0 +1,56 @@
+//! The scheduling facts of a Kubernetes cluster, as its agent reported them. Like capacity, they are never in the
+//! log. Copies share their memory.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use imbl::{OrdMap, OrdSet};
+use protocol::ids::NodeName;
+use protocol::kubernetes::{ForeignPod, LabelSet, NodeFacts, ObjectFacts, ObjectKey, ObjectKind};
+
+/// The scheduling facts of one cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ClusterFacts {
+    nodes: OrdMap<NodeName, Arc<NodeFacts>>,
+    /// The pods that have an anti-affinity, with their nodes. Every placement has to look at them.
+    repelling: OrdMap<Arc<ForeignPod>, OrdSet<NodeName>>,
+    /// The objects that pods can use.
+    pub objects: OrdMap<ObjectKey, Arc<ObjectFacts>>,
+    /// The labels of the namespaces.
+    pub namespaces: OrdMap<String, LabelSet>,
+    /// The kinds that the agent may not read. Their objects are assumed to exist, and to work on all nodes.
+    pub unknown_kinds: BTreeSet<ObjectKind>,
+}
+
+impl ClusterFacts {
+    /// Returns the facts of all nodes.
+    pub fn nodes(&self) -> &OrdMap<NodeName, Arc<NodeFacts>> {
+        &self.nodes
+    }
+
+    /// Returns the foreign pods that have an anti-affinity, with their nodes.
+    pub fn repelling(&self) -> impl Iterator<Item = (&Arc<ForeignPod>, &OrdSet<NodeName>)> {
+        self.repelling.iter()
+    }
+
+    /// Adds or replaces the facts of a node.
+    pub fn set_node(&mut self, name: NodeName, facts: Arc<NodeFacts>) {
+        self.remove_node(&name);
+        for pod in facts.pods.iter().filter(|pod| !pod.anti_affinity.is_empty()) {
+            self.repelling.entry(Arc::clone(pod)).or_default().insert(name.clone());
+        }
+        self.nodes.insert(name, facts);
+    }
+
+    /// Removes the facts of a node.
+    pub fn remove_node(&mut self, name: &NodeName) {
+        let Some(facts) = self.nodes.remove(name) else { return };
+        for pod in facts.pods.iter().filter(|pod| !pod.anti_affinity.is_empty()) {
+            let Some(nodes) = self.repelling.get_mut(pod) else { continue };
+            nodes.remove(name);
+            if nodes.is_empty() {
+                self.repelling.remove(pod);
+            }
+        }
+    }
+}

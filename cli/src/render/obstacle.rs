@@ -42,6 +42,7 @@ pub fn sentence(obstacle: &Obstacle) -> String {
         },
         Obstacle::NoManifests { framework } => format!("does not run Kubernetes {} manifests", native_kind(*framework)),
         Obstacle::NoFeature { feature } => format!("does not support {feature}"),
+        Obstacle::UnusableObject { object, .. } => format!("can't use {object}"),
         Obstacle::ClaimElsewhere { cluster } => format!("its files are on a volume claim in {cluster}"),
         Obstacle::NoSecrets => "does not support secrets".to_owned(),
         Obstacle::NoFence => "does not support failover".to_owned(),

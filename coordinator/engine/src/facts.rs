@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use protocol::ids::NodeName;
-use protocol::kubernetes::{ForeignPod, LabelSet, NodeFacts, ObjectFacts, ObjectKey, ObjectKind};
+use protocol::kubernetes::{ForeignPod, LabelSet, NodeFacts, ObjectFacts, ObjectKey, ObjectKind, ObjectUse};
 
 /// The scheduling facts of one cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -26,6 +26,12 @@ impl ClusterFacts {
     /// Returns the facts of all nodes.
     pub fn nodes(&self) -> &OrdMap<NodeName, Arc<NodeFacts>> {
         &self.nodes
+    }
+
+    /// Returns the facts of an object that a pod of this namespace uses.
+    pub fn object(&self, namespace: &str, object: &ObjectUse) -> Option<&Arc<ObjectFacts>> {
+        let namespace = if object.kind.is_namespaced() { namespace } else { "" };
+        self.objects.get(&ObjectKey { namespace: namespace.to_owned(), object: object.clone() })
     }
 
     /// Returns the foreign pods that have an anti-affinity, with their nodes.

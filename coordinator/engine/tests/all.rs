@@ -10,6 +10,7 @@ mod consolidation;
 mod credit_grants;
 mod division;
 mod edits;
+mod filters;
 mod fuzzed;
 mod golden_bytes;
 mod histories;

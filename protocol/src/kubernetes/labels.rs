@@ -1,4 +1,15 @@
-//! The labels of nodes that Tidewater reads.
+//! The labels of nodes that Tidewater reads, and those that it gives to pods.
+
+/// The label with a workload's name.
+pub const WORKLOAD: &str = "tidewater.dev/workload";
+/// The label with an attempt, as [`AttemptId`](crate::ids::AttemptId) is displayed.
+pub const ATTEMPT: &str = "tidewater.dev/attempt";
+/// The label with the group of a pod.
+pub const GROUP: &str = "tidewater.dev/group";
+/// Kubernetes' common label for the tool that manages an object.
+pub const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
+/// The value of [`MANAGED_BY`] for Tidewater's objects.
+pub const MANAGER: &str = "tidewater";
 
 /// The label with a node's zone.
 pub const ZONE: &str = "topology.kubernetes.io/zone";
@@ -34,8 +45,8 @@ pub const AKS_GPU_NAME: &str = "karpenter.azure.com/sku-gpu-name";
 /// The labels by which clouds name a node's GPU model.
 pub const MODEL_LABELS: [&str; 5] = [GKE_ACCELERATOR, EKS_GPU_NAME, KARPENTER_GPU_NAME, AKS_GPU_NAME, INSTANCE_TYPE];
 
-/// The labels of nodes that agents report. Each has few values in a cluster: with a label that differs on
-/// every node, the planner could no longer treat nodes as equivalent.
+/// The labels of nodes that capacity frames have. Release 0.2.0 knows no others; later ones have all labels in the
+/// [`NodeFacts`](super::NodeFacts).
 pub const REPORTED_LABELS: [&str; 30] = [
     "agentpool",
     "cloud.google.com/compute-class",

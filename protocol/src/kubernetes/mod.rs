@@ -17,7 +17,9 @@ pub use names::{is_dns_name, is_extended, is_label_key, is_label_value, is_other
 pub use pod_requests::Takes;
 pub use pod_rules::*;
 pub use quantity::{BadQuantity, Quantity, Round};
-pub use scheduling::{LabelOperator, LabelRequirement, Mismatch, NodeTraits, PodConstraints, Taint, Toleration};
+pub use scheduling::{
+    LabelOperator, LabelRequirement, Mismatch, NodeTraits, PodConstraints, Taint, Toleration, first_unmet,
+};
 
 /// The resource by which NVIDIA's device plugin offers whole GPUs. GPU nodes often have a taint
 /// with the same name.

@@ -131,11 +131,17 @@ impl LabelRequirement {
 
     /// Returns true if a node meets it whose label has this value.
     pub fn allows(&self, label: Option<&String>) -> bool {
-        let number = |text: Option<&String>| text?.parse::<i64>().ok();
-        let numbers = || number(label).zip(number(self.values.first()));
+        self.allows_value(label.map(String::as_str))
+    }
+
+    /// Does the same as [`Self::allows`] for a borrowed value.
+    pub fn allows_value(&self, label: Option<&str>) -> bool {
+        let is_listed = || label.is_some_and(|label| self.values.iter().any(|value| value == label));
+        let number = |text: Option<&str>| text?.parse::<i64>().ok();
+        let numbers = || number(label).zip(number(self.values.first().map(String::as_str)));
         match self.operator {
-            LabelOperator::In => label.is_some_and(|label| self.values.contains(label)),
-            LabelOperator::NotIn => !label.is_some_and(|label| self.values.contains(label)),
+            LabelOperator::In => is_listed(),
+            LabelOperator::NotIn => !is_listed(),
             LabelOperator::Exists => label.is_some(),
             LabelOperator::DoesNotExist => label.is_none(),
             LabelOperator::Gt => numbers().is_some_and(|(label, bound)| label > bound),
@@ -180,6 +186,28 @@ pub struct PodConstraints {
     pub rules: Option<Box<PodRules>>,
 }
 
+impl PodConstraints {
+    /// Returns true if the pod tolerates a taint.
+    pub fn tolerates(&self, taint: &Taint) -> bool {
+        self.tolerations.iter().any(|toleration| toleration.tolerates(taint))
+    }
+
+    /// Returns its requests for counted resources other than cpu, memory and accelerators.
+    pub fn counted(&self) -> impl Iterator<Item = (&String, &u64)> {
+        self.resources.iter().chain(self.rules.iter().flat_map(|rules| &rules.resources))
+    }
+}
+
+/// Returns a condition that a node fails, unless it meets all of `selector`, and one of `terms` if there are any.
+pub fn first_unmet<'r>(
+    selector: &'r [LabelRequirement],
+    terms: &'r [Vec<LabelRequirement>],
+    is_met: impl Fn(&LabelRequirement) -> bool,
+) -> Option<&'r LabelRequirement> {
+    let unmet = |all: &'r [LabelRequirement]| all.iter().find(|requirement| !is_met(requirement));
+    unmet(selector).or_else(|| terms.iter().try_fold(None, |first, term| Some(first.or(Some(unmet(term)?))))?)
+}
+
 /// The reason why a pod can't use a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mismatch<'a> {
@@ -218,12 +246,8 @@ impl NodeTraits {
     pub fn admits<'a>(&'a self, pod: Option<&'a PodConstraints>) -> Result<u64, Mismatch<'a>> {
         let mut most = u64::MAX;
         if let Some(pod) = pod {
-            let unmet = |all: &'a [LabelRequirement]| {
-                all.iter().find(|requirement| !requirement.allows(self.labels.get(&requirement.key)))
-            };
-            let of_terms =
-                || pod.terms.iter().map(|term| unmet(term)).reduce(|first, other| other.and(first)).flatten();
-            if let Some(requirement) = unmet(&pod.selector).or_else(of_terms) {
+            let is_met = |requirement: &LabelRequirement| requirement.allows(self.labels.get(&requirement.key));
+            if let Some(requirement) = first_unmet(&pod.selector, &pod.terms, is_met) {
                 return Err(Mismatch::Label(requirement));
             }
             for (resource, units) in &pod.resources {
@@ -233,8 +257,12 @@ impl NodeTraits {
                 }
             }
         }
-        let is_tolerated = |taint: &Taint| pod.is_some_and(|pod| pod.tolerations.iter().any(|t| t.tolerates(taint)));
-        self.taints.iter().find(|taint| !is_tolerated(taint)).map_or(Ok(most), |taint| Err(Mismatch::Taint(taint)))
+        self.untolerated(pod).map_or(Ok(most), |taint| Err(Mismatch::Taint(taint)))
+    }
+
+    /// Returns the first taint that a pod with these constraints does not tolerate.
+    pub fn untolerated(&self, pod: Option<&PodConstraints>) -> Option<&Taint> {
+        self.taints.iter().find(|taint| !pod.is_some_and(|pod| pod.tolerates(taint)))
     }
 }
 

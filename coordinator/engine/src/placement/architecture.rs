@@ -46,7 +46,7 @@ pub(crate) fn with_architecture(
             return target.cluster.lost_since.is_none();
         }
         affordable_gangs(target, requirements.spec, &gang).iter().any(|form| {
-            let shapes = target.shapes(form, ModelOrder::InOrder);
+            let shapes = target.shapes(form, ModelOrder::InOrder, requirements.workload);
             fit(target.empty(), &AllNodes, &shapes, &BestFit) != Fit::No
         })
     };

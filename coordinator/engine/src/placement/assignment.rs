@@ -4,9 +4,8 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use super::accepted_models::AcceptedModels;
 use super::fit::{GroupAssignment, GroupShape, NodeFilter, Scorer, usable_classes};
-use super::free_capacity::{FreeCapacity, NodeClass};
+use super::free_capacity::{FreeCapacity, NodeClass, SkuId};
 use super::node_classes::ClassHandle;
 use super::ranking::Preference;
 use super::waste::Waste;
@@ -20,11 +19,21 @@ pub(super) fn assign(
     scorer: &dyn Scorer,
 ) -> (u64, Waste) {
     if scorer.is_ranked() {
-        let skus = AcceptedModels::by_rank(assignment.sku.map(|sku| (sku, 0)));
-        let on_model = GroupShape { skus, profiles: group.profiles.clone(), zones: None, ..*group };
-        return assign_ranked(capacity, allowed, &on_model, assignment, scorer);
+        return assign_ranked(capacity, allowed, &group.on_model(assignment.sku), assignment, scorer);
     }
-    let classes = usable_classes(capacity, allowed, &group.each, assignment.sku);
+    let best = classes_by_rank(capacity, allowed, group, assignment.sku, scorer);
+    fill(best.map(|class| (class, capacity.nodes(class))), group, assignment, scorer)
+}
+
+/// Returns the classes of one model that hold a member, the best first.
+pub(super) fn classes_by_rank<'c>(
+    capacity: &'c FreeCapacity,
+    allowed: &'c dyn NodeFilter,
+    group: &GroupShape,
+    sku: SkuId,
+    scorer: &dyn Scorer,
+) -> impl Iterator<Item = &'c NodeClass> + use<'c> {
+    let classes = usable_classes(capacity, allowed, &group.each, sku);
     let ranks = classes.enumerate().filter_map(|(packing_order, (class, _))| {
         let members = Some(group.members_up_to(class, group.count)).filter(|members| *members > 0)?;
         let mean = scorer.waste(class.sku, class.free(), &group.each, members).sum() / members as i64;
@@ -32,8 +41,7 @@ pub(super) fn assign(
     });
     // A heap and no sort: most groups use one of thousands of classes.
     let mut ranks: BinaryHeap<_> = ranks.collect();
-    let best = std::iter::from_fn(|| ranks.pop()).map(|Reverse((.., class))| (class, capacity.nodes(class)));
-    fill(best, group, assignment, scorer)
+    std::iter::from_fn(move || ranks.pop()).map(|Reverse((.., class))| class)
 }
 
 /// Assigns members by the group's ranking, which also chooses the model. So the group must have one
@@ -45,7 +53,7 @@ pub(super) fn assign_ranked(
     assignment: &mut GroupAssignment,
     scorer: &dyn Scorer,
 ) -> (u64, Waste) {
-    let (rankings, classes) = capacity.rankings();
+    let (rankings, classes, _) = capacity.rankings();
     let best = rankings.best(classes, group, allowed, scorer);
     let best = best.iter().filter_map(|handle| Some((classes.get(*handle)?, classes.nodes_in(handle.slot))));
     fill(best, group, assignment, scorer)
@@ -65,7 +73,7 @@ pub(super) fn best_node(
     member: &GroupShape,
     scorer: &dyn Scorer,
 ) -> Option<NodeVersion> {
-    let (rankings, classes) = capacity.rankings();
+    let (rankings, classes, _) = capacity.rankings();
     let class = *rankings.best(classes, member, allowed, scorer).first()?;
     Some(NodeVersion { class, row: classes.nodes_in(class.slot).next()? })
 }

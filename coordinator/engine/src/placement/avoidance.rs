@@ -115,7 +115,7 @@ pub(crate) fn fits_elsewhere(
     let mut open = possible.filter(|target| obstacle_to_cluster(target, requirements, framework, gang).is_none());
     open.any(|target| {
         affordable_gangs(target, requirements.spec, gang).iter().any(|gang| {
-            let shapes = target.shapes(gang, ModelOrder::InOrder);
+            let shapes = target.shapes(gang, ModelOrder::InOrder, requirements.workload);
             fit(target.healthy(), &NotAvoided, &shapes, &BestFit) != Fit::No
         })
     })

@@ -5,7 +5,7 @@ use std::cell::OnceCell;
 use std::sync::Arc;
 
 use protocol::control::GroupPlacement;
-use protocol::ids::{ClusterName, UnixMs};
+use protocol::ids::{ClusterName, NodeName, UnixMs};
 use protocol::pool::Amounts;
 use protocol::resources::Resources;
 use protocol::sku::Sku;
@@ -14,6 +14,7 @@ use smallvec::SmallVec;
 
 use super::accepted_models::AcceptedModels;
 use super::avoidance::AvoidanceMarks;
+use super::filters::ClusterPods;
 use super::fit::{GangShape, GroupShape, Scorer, packing_order};
 use super::free_capacity::{FreeCapacity, SkuId};
 use super::free_resources::FreeResources;
@@ -38,6 +39,7 @@ pub(crate) struct TargetCluster<'a> {
     /// Nodes that the current workload avoids.
     pub(crate) marks: AvoidanceMarks,
     pub(super) state: &'a State,
+    pub(super) pods: Box<ClusterPods>,
     /// The index of each of its models in the waste model.
     fleet_models: SmallVec<[usize; 4]>,
     /// The models for groups that name none; computed on first use.
@@ -120,6 +122,7 @@ impl<'a> TargetCluster<'a> {
             free_capacity,
             marks: AvoidanceMarks::default(),
             state,
+            pods: Box::default(),
             fleet_models: SmallVec::new(),
             whole_gpus: OnceCell::new(),
         }
@@ -180,16 +183,23 @@ impl<'a> TargetCluster<'a> {
         self.summary.healthy(nodes)
     }
 
-    /// Returns a gang with the models and node profiles of this cluster.
-    pub(crate) fn shapes(&self, gang: &[GroupNeed], order: ModelOrder) -> GangShape {
+    /// Returns a gang with the models, node profiles and filters of this cluster. `owner` is its workload, if it has
+    /// been submitted.
+    pub(crate) fn shapes(&self, gang: &[GroupNeed], order: ModelOrder, owner: Option<&Workload>) -> GangShape {
         let zones = ZoneChoice::of(self.profiles(), gang);
-        let shape = |need: &GroupNeed| GroupShape {
-            count: u64::from(need.count),
-            each: need.each,
-            skus: self.accepted_models(need, order),
-            spread: need.spread,
-            profiles: self.profiles().ranks(need),
-            zones: zones.clone(),
+        let mut all_filters = self.filters(gang, owner).into_iter().flatten();
+        let shape = |need: &GroupNeed| {
+            let filters = all_filters.next();
+            let pod = filters.as_ref().map(|filters| &*filters.constraints).or(need.constraints.as_deref());
+            GroupShape {
+                count: u64::from(need.count),
+                each: need.each,
+                skus: self.accepted_models(need, order),
+                spread: need.spread,
+                profiles: self.profiles().ranks(&need.zones, pod),
+                zones: zones.clone(),
+                filters,
+            }
         };
         gang.iter().map(shape).collect()
     }
@@ -247,6 +257,11 @@ impl<'a> TargetCluster<'a> {
         self.summary.rows(nodes)
     }
 
+    /// Returns the row of any node.
+    pub(super) fn row_of(&self, node: &NodeName) -> Option<u32> {
+        self.summary.all_rows(self.nodes()).get(node).copied()
+    }
+
     /// Returns the nodes of placed members, as far as they accept more.
     pub(crate) fn nodes_of(&mut self, groups: &[GroupPlacement]) -> Vec<&'a NodeCapacity> {
         let rows = self.node_rows();
@@ -255,11 +270,12 @@ impl<'a> TargetCluster<'a> {
     }
 
     /// Releases the capacity of placed members.
-    pub(crate) fn release<'g>(&mut self, rows: &NodeRows, groups: impl IntoIterator<Item = &'g GroupPlacement>) {
+    pub(crate) fn release(&mut self, rows: &NodeRows, workload: &Workload, groups: &[GroupPlacement]) {
         for group in groups {
+            let pods = self.members_of(workload, &group.group);
             for share in &group.nodes {
                 if let Some(row) = rows.get(&share.node) {
-                    self.free_capacity.give(*row, &group.each, u64::from(share.members));
+                    self.free_capacity.give_for(pods.as_ref(), *row, &group.each, u64::from(share.members));
                 }
             }
         }
@@ -267,16 +283,17 @@ impl<'a> TargetCluster<'a> {
 
     /// Takes back the released capacity of an attempt's members. Returns false, and takes nothing,
     /// if some of it is gone.
-    pub(crate) fn take_back(&mut self, attempt: &Attempt) -> bool {
+    pub(crate) fn take_back(&mut self, workload: &Workload, attempt: &Attempt) -> bool {
         let (rows, checkpoint) = (self.node_rows(), self.free_capacity.checkpoint());
         for group in &attempt.placement {
+            let pods = self.members_of(workload, &group.group);
             for share in &group.nodes {
                 let Some(row) = rows.get(&share.node) else { continue };
                 if self.free_capacity.on_node(*row).members(&group.each) < u64::from(share.members) {
                     self.free_capacity.roll_back_to(checkpoint);
                     return false;
                 }
-                self.free_capacity.take(*row, &group.each, u64::from(share.members));
+                self.free_capacity.take_for(pods.as_ref(), *row, &group.each, u64::from(share.members));
             }
         }
         true

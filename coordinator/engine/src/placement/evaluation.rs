@@ -17,6 +17,7 @@ use super::price::affordable_gangs;
 use super::requirements::Requirements;
 use super::score::Score;
 use super::waste::WasteModel;
+use crate::state::Workload;
 use crate::state::reasons::{Candidate, Obstacle};
 
 /// A cluster where a gang could run now. The lowest is best.
@@ -103,7 +104,7 @@ impl ClusterSearch {
             return Self { forms: vec![] };
         }
         let forms = affordable_gangs(target, requirements.spec, gang).into_iter().map(|form| {
-            let shapes = target.shapes(&form, ModelOrder::InOrder);
+            let shapes = target.shapes(&form, ModelOrder::InOrder, requirements.workload);
             (matches!(form, Cow::Owned(_)).then(|| form.into_owned()), shapes)
         });
         Self { forms: forms.collect() }
@@ -118,7 +119,7 @@ impl ClusterSearch {
         allowed: &dyn NodeFilter,
     ) -> Option<NodeVersion> {
         let [(_, shapes)] = &self.forms[..] else { return None };
-        let [member @ GroupShape { count: 1, .. }] = &shapes[..] else { return None };
+        let [member @ GroupShape { count: 1, filters: None, .. }] = &shapes[..] else { return None };
         let scorer = target.scorer(waste);
         best_node(&mut target.free_capacity, allowed, member, &scorer)
     }
@@ -157,9 +158,9 @@ pub(crate) fn why_infeasible(
     }
     let affordable = affordable_gangs(target, requirements.spec, gang);
     let gang = affordable.first().map_or(gang, |best| best);
-    let shapes = target.shapes(gang, ModelOrder::InOrder);
+    let shapes = target.shapes(gang, ModelOrder::InOrder, requirements.workload);
     let stale = stale_capacity(target);
-    if let Some(obstacle) = too_small(target, gang, &shapes).or(stale) {
+    if let Some(obstacle) = too_small(target, requirements.workload, gang, &shapes).or(stale) {
         return infeasible(obstacle, false);
     }
     if let Some(obstacle) = (reserved.obstacle)(target)
@@ -167,7 +168,7 @@ pub(crate) fn why_infeasible(
     {
         return infeasible(obstacle, true);
     }
-    let obstacle = too_little_free(target, gang);
+    let obstacle = too_little_free(target, requirements.workload, gang);
     // If the gang would not fit even once every attempt has ended, reserving nodes would only leave
     // them idle.
     let may_fit_later = fit(target.healthy(), &NotAvoided, &shapes, &BestFit) != Fit::No;
@@ -189,10 +190,16 @@ pub(crate) fn best_placement(
 }
 
 /// Allocates capacity to a gang, until that is rolled back.
-pub(crate) fn allocate(target: &mut TargetCluster<'_>, gang: &[GroupNeed], assignments: &[GroupAssignment]) {
+pub(crate) fn allocate(
+    target: &mut TargetCluster<'_>,
+    owner: Option<&Workload>,
+    gang: &[GroupNeed],
+    assignments: &[GroupAssignment],
+) {
     for group in packing_order(gang.iter().map(|group| group.each)) {
+        let pods = owner.and_then(|workload| target.members_of(workload, &gang[group].name));
         for (row, members) in &assignments[group].nodes {
-            target.free_capacity.take(*row, &gang[group].each, *members);
+            target.free_capacity.take_for(pods.as_ref(), *row, &gang[group].each, *members);
         }
     }
 }
@@ -200,10 +207,11 @@ pub(crate) fn allocate(target: &mut TargetCluster<'_>, gang: &[GroupNeed], assig
 /// Allocates capacity to a gang, and returns its members by node.
 pub(crate) fn place_gang(
     target: &mut TargetCluster<'_>,
+    owner: Option<&Workload>,
     gang: &[GroupNeed],
     assignments: &[GroupAssignment],
 ) -> Vec<GroupPlacement> {
-    allocate(target, gang, assignments);
+    allocate(target, owner, gang, assignments);
     gang.iter().zip(assignments).map(|(need, assignment)| placement(target, need, assignment)).collect()
 }
 

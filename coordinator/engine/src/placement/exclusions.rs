@@ -1,13 +1,13 @@
-//! Finds the taint, selector, extended resource, zone or limit of pods that keeps a group from nodes where it would
-//! fit.
+//! Finds the taint, filter, zone or limit of pods that keeps a group from nodes where it would fit.
 
 use protocol::capacity::{ANY_PODS, NodeState};
 use protocol::kubernetes::Mismatch;
 use protocol::workload::GroupNeed;
 
 use super::clusters::TargetCluster;
+use super::fit::GroupShape;
 use super::free_resources::{FreeResources, PodSlots};
-use super::profiles::admitted;
+use super::profiles::mismatch;
 use crate::capacity::NodeCapacity;
 use crate::state::reasons::ExcludedNodes;
 
@@ -19,19 +19,26 @@ pub(crate) const OTHER_ZONES: &str = "are in other zones, and EFA does not cross
 
 /// Returns the nodes on which a member would fit if it might use them. A taint is named before other
 /// causes, because such a node is one that the group asks for. `need` is `requested`, unless the gang
-/// needs one zone: then it is confined to the best one.
+/// needs one zone: then it is confined to the best one. `filtered` are the nodes that its filters exclude.
 pub(super) fn excluded_nodes(
     target: &TargetCluster<'_>,
     need: &GroupNeed,
+    shape: &GroupShape,
     requested: &GroupNeed,
+    filtered: Option<ExcludedNodes>,
     free: impl Fn(u32, &NodeCapacity) -> FreeResources,
 ) -> Option<ExcludedNodes> {
     let has_model =
         |node: &NodeCapacity| need.each.gpu_milli == 0 || node.sku.as_ref().is_some_and(|sku| need.accepts(sku));
     let is_wanted = |node: &NodeCapacity| has_model(node) && need.zones.allow(node.zone.as_ref());
+    let pod = shape.filters.as_ref().map(|filters| &*filters.constraints).or(need.constraints.as_deref());
+    let would_fit =
+        |row: u32, node: &NodeCapacity| free(row, node).holds(&need.each) && shape.admitted_by_filters(row) > 0;
     if need.zones != requested.zones {
         let is_elsewhere = |(row, node): &(u32, &NodeCapacity)| {
-            has_model(node) && !is_wanted(node) && admitted(requested, node) > 0 && free(*row, node).holds(&need.each)
+            let is_accepted =
+                requested.zones.allow(node.zone.as_ref()) && mismatch(pod, node.traits.as_deref()).is_none();
+            has_model(node) && !is_wanted(node) && is_accepted && would_fit(*row, node)
         };
         let nodes = (0u32..).zip(target.nodes()).filter(is_elsewhere).count() as u32;
         if nodes > 0 {
@@ -39,11 +46,15 @@ pub(super) fn excluded_nodes(
         }
     }
     let mismatches = (0u32..).zip(target.nodes()).filter_map(|(row, node)| {
-        let mismatch = node.traits.as_ref()?.admits(need.constraints.as_deref()).err()?;
-        (is_wanted(node) && free(row, node).holds(&need.each)).then_some(mismatch)
+        let mismatch = mismatch(pod, node.traits.as_deref())?;
+        (is_wanted(node) && would_fit(row, node)).then_some(mismatch)
     });
     let all: Vec<Mismatch<'_>> = mismatches.collect();
-    let Some(cause) = all.iter().find(|mismatch| matches!(mismatch, Mismatch::Taint(_))).or(all.first()) else {
+    let taint = all.iter().find(|mismatch| matches!(mismatch, Mismatch::Taint(_)));
+    let Some(cause) = taint.or(all.first()) else {
+        if filtered.is_some() {
+            return filtered;
+        }
         let lacks_pods = |(row, node): &(u32, &NodeCapacity)| {
             node.max_pods != ANY_PODS && is_wanted(node) && is_limited_by_pods(free(*row, node), need)
         };
@@ -51,21 +62,36 @@ pub(super) fn excluded_nodes(
         return (nodes > 0).then(|| ExcludedNodes { nodes, cause: "allow no more pods".into() });
     };
     let nodes = all.iter().filter(|other| *other == cause).count() as u32;
-    Some(ExcludedNodes { nodes, cause: cause.to_string().chars().take(MAX_CAUSE).collect() })
+    Some(with_others(ExcludedNodes { nodes, cause: shortened(cause) }, filtered))
+}
+
+/// Describes a cause in at most [`MAX_CAUSE`] characters.
+pub(super) fn shortened(cause: impl std::fmt::Display) -> String {
+    cause.to_string().chars().take(MAX_CAUSE).collect()
+}
+
+/// Appends nodes that are excluded for other causes.
+pub(super) fn with_others(mut first: ExcludedNodes, others: impl IntoIterator<Item = ExcludedNodes>) -> ExcludedNodes {
+    for other in others {
+        first.cause += &format!(", or {}", other.cause);
+        first.nodes += other.nodes;
+    }
+    first
 }
 
 /// Returns the nodes on which a member would fit if they were not quarantined for everyone.
 pub(super) fn quarantined_nodes(
     target: &TargetCluster<'_>,
     need: &GroupNeed,
-    is_accepted: impl Fn(&NodeCapacity) -> bool,
+    is_accepted: impl Fn(u32, &NodeCapacity) -> bool,
 ) -> Option<ExcludedNodes> {
     let suspects = &target.cluster.suspects.nodes;
-    let closed = target.nodes().iter().filter(|node| !suspects.is_empty() && node.state == NodeState::Cordoned);
-    let mut quarantined = closed.filter_map(|node| {
+    let closed =
+        (0u32..).zip(target.nodes()).filter(|(_, node)| !suspects.is_empty() && node.state == NodeState::Cordoned);
+    let mut quarantined = closed.filter_map(|(row, node)| {
         let suspect = suspects.get(&node.name).filter(|suspect| suspect.fails_everyone())?;
         let until = suspect.quarantine_at(target.now())?.until;
-        (is_accepted(node) && FreeResources::of(node).holds(&need.each)).then_some((&node.name, suspect, until))
+        (is_accepted(row, node) && FreeResources::of(node).holds(&need.each)).then_some((&node.name, suspect, until))
     });
     let (name, suspect, until) = quarantined.next()?;
     let cause = format!(

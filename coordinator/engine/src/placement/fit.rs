@@ -6,6 +6,8 @@
 //!   Otherwise `exact_search` tries every way. Its answer may be
 //!   [`Fit::NotFound`]: it may be wrong to refuse a gang, never to accept one.
 //!
+//! A gang with selectors, volumes or affinities is placed node by node (`filters`).
+//!
 //! Members that are kept apart get a node each, which several groups may share: a node has at most
 //! one member of a group.
 //!
@@ -26,6 +28,7 @@ use smallvec::SmallVec;
 use super::accepted_models::AcceptedModels;
 use super::assignment::{assign, assign_ranked};
 use super::exact_search::{ExactSearch, MAX_SEARCHED, SEARCH_BUDGET};
+use super::filters::{self, GroupFilters};
 use super::free_capacity::{FreeCapacity, NodeClass, SkuId};
 use super::free_resources::{DEVICE, FreeResources};
 use super::profiles::ProfileRanks;
@@ -36,7 +39,7 @@ use super::zones::ZoneChoice;
 const MAX_COMBINATIONS: usize = 64;
 
 /// A group with the models and node profiles of one cluster.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct GroupShape {
     pub(crate) count: u64,
     pub(crate) each: Resources,
@@ -46,6 +49,8 @@ pub(crate) struct GroupShape {
     pub(crate) profiles: ProfileRanks,
     /// The same for all groups of a gang.
     pub(crate) zones: Option<Arc<ZoneChoice>>,
+    /// All groups of a gang have filters, or none.
+    pub(crate) filters: Option<Arc<GroupFilters>>,
 }
 
 /// The groups of a gang. Most have one.
@@ -59,7 +64,7 @@ impl GroupShape {
 
     /// Returns how many of its members fit on a node of this class.
     pub(super) fn members(&self, class: &NodeClass) -> u64 {
-        self.spread.most(class.members(&self.each)).min(self.profiles.admitted(class.profile))
+        if self.profiles.accept(class.profile) { self.spread.most(class.members(&self.each)) } else { 0 }
     }
 
     /// Returns how many of its members fit on a node of this class, but no more than `most`.
@@ -70,6 +75,22 @@ impl GroupShape {
             1 => u64::from(class.free().holds(&self.each) && self.profiles.accept(class.profile)),
             _ => self.members(class).min(most),
         }
+    }
+
+    /// Returns how many of its members a node admits, whatever is free on it.
+    pub(crate) fn admitted(&self, capacity: &FreeCapacity, row: u32) -> u64 {
+        if self.profiles.accept(capacity.profile(row)) { self.admitted_by_filters(row) } else { 0 }
+    }
+
+    /// Returns the same without regard to zones and taints.
+    pub(super) fn admitted_by_filters(&self, row: u32) -> u64 {
+        self.filters.as_ref().map_or(u64::MAX, |filters| filters.room_on_empty(row, &self.each))
+    }
+
+    /// Returns the group by which the classes of one model are ranked.
+    pub(super) fn on_model(&self, sku: SkuId) -> Self {
+        let skus = AcceptedModels::by_rank(sku.map(|sku| (sku, 0)));
+        Self { skus, profiles: self.profiles.clone(), zones: None, filters: None, ..*self }
     }
 
     fn needs_shares(&self) -> bool {
@@ -160,8 +181,8 @@ impl Scorer for BestFit {
     }
 }
 
-/// Returns how many members of a group fit on this model. It may stop counting at the size of the
-/// group.
+/// Returns how many members of a group fit on this model, without regard to its filters. It may stop
+/// counting at the size of the group.
 pub(crate) fn fitting_members(
     capacity: &FreeCapacity,
     allowed: &dyn NodeFilter,
@@ -243,7 +264,7 @@ pub(super) fn fit_anywhere(
         return Fit::No;
     }
     // A single member can't be split among models, so one ranking serves for all of them.
-    if let [member @ GroupShape { count: 1, .. }] = gang
+    if let [member @ GroupShape { count: 1, filters: None, .. }] = gang
         && scorer.is_ranked()
     {
         let mut assignment = GroupAssignment::on(None);
@@ -291,6 +312,9 @@ fn fit_on_models(
     budget: &mut u64,
     scorer: &dyn Scorer,
 ) -> Fit {
+    if let Some(found) = filters::fit(capacity, allowed, gang, models, scorer) {
+        return found;
+    }
     if let ([group], [sku]) = (gang, models) {
         return match fit_group(capacity, allowed, group, *sku, scorer) {
             Some((assignment, waste)) => Fit::Fits(vec![assignment], waste),
@@ -329,7 +353,7 @@ fn fit_on_models(
 
 /// Returns what a gang wastes with these assignments, or `None` if its shares do not fit on devices
 /// in packing order.
-fn total_waste(
+pub(super) fn total_waste(
     capacity: &mut FreeCapacity,
     gang: &[GroupShape],
     assignments: &[GroupAssignment],

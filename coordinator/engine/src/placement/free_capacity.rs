@@ -5,13 +5,15 @@
 //! coarse steps.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use protocol::capacity::Sharing;
 use protocol::resources::Resources;
 
+use super::filters::{Members, Occupancy, Present};
 use super::free_resources::FreeResources;
 pub(crate) use super::node_classes::{AVOIDED, NodeClass, ReservationId, SkuId, failed_mark};
-use super::node_classes::{FAILED, NodeClasses, NodeOrder, failures, reservation};
+use super::node_classes::{ClassHandle, FAILED, NodeClasses, NodeOrder, failures, reservation};
 use super::profiles::ProfileId;
 use super::ranking::Rankings;
 
@@ -49,6 +51,7 @@ pub(crate) struct FreeCapacity {
     marks: Vec<Option<ReservationId>>,
     classes: NodeClasses,
     rankings: Rankings,
+    occupancy: Occupancy,
     undo_log: Vec<UndoEntry>,
     generation: Generation,
     /// The last generation that was given out.
@@ -79,6 +82,15 @@ impl FreeCapacity {
         capacity
     }
 
+    /// Makes it a view of the cluster in which only these pods are present.
+    pub(super) fn with_only(self, present: Present) -> Self {
+        Self { occupancy: Occupancy::new(present), ..self }
+    }
+
+    pub(super) fn occupancy(&self) -> &Occupancy {
+        &self.occupancy
+    }
+
     /// Returns the classes in packing order, each with its number of nodes.
     pub(crate) fn classes(&self) -> impl Iterator<Item = (&NodeClass, u64)> + '_ {
         self.classes.range(..)
@@ -106,6 +118,11 @@ impl FreeCapacity {
         self.classes.nodes(class)
     }
 
+    /// Returns the same for a class of a ranking.
+    pub(super) fn nodes_in(&self, class: ClassHandle) -> impl Iterator<Item = u32> {
+        self.classes.nodes_in(class.slot)
+    }
+
     /// Returns the first node of a class.
     pub(crate) fn first(&self, class: &NodeClass) -> Option<u32> {
         self.nodes(class).next()
@@ -122,8 +139,8 @@ impl FreeCapacity {
     }
 
     /// Returns the rankings, with the classes that they rank.
-    pub(super) fn rankings(&mut self) -> (&mut Rankings, &NodeClasses) {
-        (&mut self.rankings, &self.classes)
+    pub(super) fn rankings(&mut self) -> (&mut Rankings, &NodeClasses, &Occupancy) {
+        (&mut self.rankings, &self.classes, &self.occupancy)
     }
 
     /// Drops the rankings, because classes are scored differently from now on.
@@ -176,6 +193,22 @@ impl FreeCapacity {
         self.set_with_undo(row, before, after);
     }
 
+    /// Allocates members like [`Self::take`], and shows their pods to the filters.
+    pub(crate) fn take_for(&mut self, pods: Option<&Arc<Members>>, row: u32, each: &Resources, members: u64) {
+        if let Some(pods) = pods {
+            self.occupancy.record(self.checkpoint(), pods, row, members.cast_signed());
+        }
+        self.take(row, each, members);
+    }
+
+    /// Releases members like [`Self::give`], and hides their pods from the filters.
+    pub(crate) fn give_for(&mut self, pods: Option<&Arc<Members>>, row: u32, each: &Resources, members: u64) {
+        if let Some(pods) = pods {
+            self.occupancy.record(self.checkpoint(), pods, row, -members.cast_signed());
+        }
+        self.give(row, each, members);
+    }
+
     fn set_with_undo(&mut self, row: u32, free_before: FreeResources, after: FreeResources) {
         let before = self.generation;
         self.set(row, after);
@@ -198,6 +231,7 @@ impl FreeCapacity {
 
     /// Rolls back every change since the checkpoint.
     pub(crate) fn roll_back_to(&mut self, checkpoint: usize) {
+        self.occupancy.roll_back_to(checkpoint);
         while self.undo_log.len() > checkpoint {
             let Some(entry) = self.undo_log.pop() else { return };
             let is_last_change = self.generation == entry.after;
@@ -210,6 +244,8 @@ impl FreeCapacity {
 
     /// Makes all changes so far permanent, and returns the rows that they concern.
     pub(crate) fn commit(&mut self) -> Vec<u32> {
+        // The next plan finds these pods in the state.
+        self.occupancy.roll_back_to(0);
         self.undo_log.drain(..).map(|entry| entry.row).collect()
     }
 

@@ -6,6 +6,7 @@
 //! | `clusters`, `free_capacity`, `node_classes`, `free_resources`, `models`, `profiles` | the clusters of a plan, and what is free in them; `plan_cache` keeps them for the next plan |
 //! | `evaluation`, `requirements`, `obstacles`, `exclusions`, `avoidance`, `price` | whether a cluster is feasible for a gang, and if not, why |
 //! | `fit`, `accepted_models`, `assignment`, `exact_search` | whether a gang fits into free capacity, and on which nodes |
+//! | `filters` | the filters of kube-scheduler that are checked node by node |
 //! | `zones`, `architecture` | keeping a gang in one zone, and off Arm nodes |
 //! | `score`, `waste`, `model_demand`, `cutting_stock` | which of several placements is best |
 //! | `ranking` | the best nodes of a cluster for a group, without a look at all of them |
@@ -22,6 +23,7 @@ pub(crate) mod decision;
 pub(crate) mod evaluation;
 mod exact_search;
 pub(crate) mod exclusions;
+pub(crate) mod filters;
 pub(crate) mod fit;
 pub(crate) mod free_capacity;
 pub(crate) mod free_resources;

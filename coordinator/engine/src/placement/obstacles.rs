@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use itertools::Itertools;
 use protocol::capacity::{NodeState, Sharing};
@@ -11,21 +11,22 @@ use protocol::control::ClusterInfo;
 use protocol::ids::Zone;
 use protocol::resources::{Gpus, Resources};
 use protocol::workload::{Framework, GroupNeed};
+use smallvec::SmallVec;
 
+use super::accepted_models::AcceptedModels;
 use super::avoidance::NotAvoided;
 use super::clusters::{ModelOrder, TargetCluster};
 use super::exclusions::{excluded_nodes, quarantined_nodes};
-use super::fit::{
-    AllNodes, BestFit, Fit, GroupAssignment, GroupShape, NodeFilter, fit, fitting_members, packing_order, place_group,
-};
+use super::filters::{self, placing_order};
+use super::fit::{AllNodes, BestFit, Fit, GroupAssignment, GroupShape, NodeFilter, fit, fitting_members, place_group};
 use super::free_capacity::{AVOIDED, FreeCapacity, SkuId};
 use super::free_resources::{DEVICE, FreeResources};
 use super::price::within_budget;
-use super::profiles::admitted;
 use super::requirements::Requirements;
 use super::zones::{in_zone, needs_one_zone};
 use crate::capacity::{FRESH_MS, NodeCapacity};
-use crate::state::reasons::Obstacle;
+use crate::state::Workload;
+use crate::state::reasons::{ExcludedNodes, Obstacle};
 
 /// Returns the first requirement that a cluster does not meet, whatever its nodes are.
 pub(crate) fn unmet_requirement(
@@ -89,18 +90,20 @@ pub(crate) fn obstacle_to_cluster(
     if let Some(avoided) = target.marks.cluster {
         return Some(Obstacle::Avoided(avoided));
     }
-    let shapes = target.shapes(gang, ModelOrder::InOrder);
-    let groups = || gang.iter().zip(&shapes);
-    if let Some((need, _)) = groups().find(|(need, shape)| need.each.gpu_milli > 0 && shape.skus.is_empty()) {
+    let models: SmallVec<[_; 2]> = gang.iter().map(|need| target.accepted_models(need, ModelOrder::InOrder)).collect();
+    let groups = || gang.iter().zip(&models);
+    if let Some((need, _)) = groups().find(|(need, models)| need.each.gpu_milli > 0 && models.is_empty()) {
         return Some(Obstacle::NoSku { group: need.name.clone(), accepted: need.skus.clone() });
     }
-    let other_sharing = groups().find_map(|(need, shape)| other_sharing(target, need, shape));
-    other_sharing.or_else(|| within_budget(target, requirements.spec, gang).err().map(|obstacle| *obstacle))
+    let other_sharing = groups().find_map(|(need, models)| other_sharing(target, need, models));
+    other_sharing
+        .or_else(|| within_budget(target, requirements.spec, gang).err().map(|obstacle| *obstacle))
+        .or_else(|| target.unusable_object(requirements.workload?, gang))
 }
 
 /// Returns an obstacle if no node of an accepted model shares its devices as a group needs it.
-fn other_sharing(target: &TargetCluster<'_>, need: &GroupNeed, shape: &GroupShape) -> Option<Obstacle> {
-    let given = || shape.models().filter_map(|sku| target.models().at(sku)).flat_map(|model| &model.sharing).copied();
+fn other_sharing(target: &TargetCluster<'_>, need: &GroupNeed, models: &AcceptedModels) -> Option<Obstacle> {
+    let given = || models.iter().filter_map(|sku| target.models().at(sku)).flat_map(|model| &model.sharing).copied();
     let asked = need.each.gpu_milli;
     if given().next().is_none() || given().any(|sharing| sharing.takes(asked).is_some()) {
         return None;
@@ -124,6 +127,7 @@ pub(crate) fn is_permanent(obstacle: &Obstacle) -> bool {
             | Obstacle::WrongZone { .. }
             | Obstacle::NoRuntime { .. }
             | Obstacle::NoFence
+            | Obstacle::UnusableObject { .. }
             | Obstacle::NoSecrets
             | Obstacle::ClaimElsewhere { .. }
             | Obstacle::NoFeature { .. }
@@ -139,13 +143,20 @@ pub(crate) fn is_permanent(obstacle: &Obstacle) -> bool {
 }
 
 /// Returns an obstacle if it is certain that the gang would not fit in the empty cluster.
-pub(crate) fn too_small(target: &mut TargetCluster<'_>, gang: &[GroupNeed], shapes: &[GroupShape]) -> Option<Obstacle> {
+pub(crate) fn too_small(
+    target: &mut TargetCluster<'_>,
+    owner: Option<&Workload>,
+    gang: &[GroupNeed],
+    shapes: &[GroupShape],
+) -> Option<Obstacle> {
     if fit(target.empty(), &AllNodes, shapes, &BestFit) != Fit::No {
         return None;
     }
-    let (confined, first) = closest_to_fitting(target, gang, &AllNodes, |target| target.empty());
+    let (confined, first) = closest_to_fitting(target, owner, gang, &AllNodes, |target| target.empty());
     let need = &confined[first.group];
-    let excluded = excluded_nodes(target, need, &gang[first.group], |_, node| FreeResources::of_empty(node));
+    let excluded = excluded_nodes(target, need, &shapes[first.group], &gang[first.group], first.filtered, |_, node| {
+        FreeResources::of_empty(node)
+    });
     Some(Obstacle::TooSmall {
         group: need.name.clone(),
         needs: need.count,
@@ -161,22 +172,32 @@ pub(crate) fn too_small(target: &mut TargetCluster<'_>, gang: &[GroupNeed], shap
 /// `fits` counts members of the first group that does not fit after the groups before it are
 /// placed. Each `held_by_…` counts how many more members of this group alone would fit if only that
 /// were gone.
-pub(crate) fn too_little_free(target: &mut TargetCluster<'_>, gang: &[GroupNeed]) -> Obstacle {
-    let (confined, first) = closest_to_fitting(target, gang, &NotAvoided, |target| &mut target.free_capacity);
+pub(crate) fn too_little_free(
+    target: &mut TargetCluster<'_>,
+    owner: Option<&Workload>,
+    gang: &[GroupNeed],
+) -> Obstacle {
+    let (confined, first) = closest_to_fitting(target, owner, gang, &NotAvoided, |target| &mut target.free_capacity);
     let need = &confined[first.group];
     let each = &need.each;
+    let shape = &target.shapes(&confined, ModelOrder::InOrder, owner)[first.group];
     let nodes = || (0u32..).zip(target.nodes());
-    let is_accepted = |node: &NodeCapacity| {
-        (each.gpu_milli == 0 || node.sku.as_ref() == target.sku(first.sku)) && admitted(need, node) > 0
+    let is_accepted = |row: u32, node: &NodeCapacity| {
+        (each.gpu_milli == 0 || node.sku.as_ref() == target.sku(first.sku))
+            && shape.admitted(&target.free_capacity, row) > 0
     };
     let is_usable = |row: u32, node: &NodeCapacity| {
-        node.state == NodeState::Ready && is_accepted(node) && target.free_capacity.reserved_for(row) != Some(AVOIDED)
+        node.state == NodeState::Ready
+            && is_accepted(row, node)
+            && target.free_capacity.reserved_for(row) != Some(AVOIDED)
     };
-    let (on_avoided, avoided) = target.fit_on_avoided(need, |row| target.node(row).is_some_and(is_accepted));
-    let members = |free: &FreeResources| need.spread.most(free.members(each));
+    let (on_avoided, avoided) =
+        target.fit_on_avoided(need, |row| target.node(row).is_some_and(|node| is_accepted(row, node)));
     let mut held = [0u64; 4];
     for (row, node) in nodes().filter(|(row, node)| is_usable(*row, node)) {
         let free = target.free_capacity.on_node(row);
+        let admitted = shape.admitted_by_filters(row);
+        let members = |free: &FreeResources| need.spread.most(free.members(each)).min(admitted);
         let with_devices = |devices: u16| {
             let all = Resources { gpu_milli: free.all.gpu_milli + u64::from(devices) * DEVICE, ..free.all };
             if devices == 0 { 0 } else { members(&FreeResources { all, ..free.clone() }) }
@@ -201,7 +222,9 @@ pub(crate) fn too_little_free(target: &mut TargetCluster<'_>, gang: &[GroupNeed]
         on_avoided: narrow(on_avoided),
         avoided,
         excluded: quarantined_nodes(target, need, is_accepted).or_else(|| {
-            excluded_nodes(target, need, &gang[first.group], |row, _| target.free_capacity.on_node(row).clone())
+            excluded_nodes(target, need, shape, &gang[first.group], first.filtered, |row, _| {
+                target.free_capacity.on_node(row).clone()
+            })
         }),
     }
 }
@@ -216,12 +239,15 @@ struct FirstThatDoesNotFit {
     sku: SkuId,
     /// How many of its members fit.
     fitting: u64,
+    /// The nodes from which its filters keep the next member.
+    filtered: Option<ExcludedNodes>,
 }
 
 /// Returns the first group of a gang that does not fit. A gang that needs one zone is returned with the zone that
 /// holds most of it.
 fn closest_to_fitting<'g, 'a>(
     target: &mut TargetCluster<'a>,
+    owner: Option<&Workload>,
     gang: &'g [GroupNeed],
     allowed: &dyn NodeFilter,
     capacity: impl for<'t> Fn(&'t mut TargetCluster<'a>) -> &'t mut FreeCapacity,
@@ -230,7 +256,7 @@ fn closest_to_fitting<'g, 'a>(
     let zones = needs_one_zone(gang).then(|| target.profiles().zones().filter(is_allowed).dedup());
     let forms: Vec<Vec<GroupNeed>> = zones.into_iter().flatten().map(|zone| in_zone(gang, zone)).collect();
     let mut first_of = |form: Cow<'g, [GroupNeed]>| {
-        let shapes = target.shapes(&form, ModelOrder::InOrder);
+        let shapes = target.shapes(&form, ModelOrder::InOrder, owner);
         (form, first_that_does_not_fit(capacity(target), allowed, &shapes))
     };
     let in_zones = forms.into_iter().map(|form| first_of(Cow::Owned(form)));
@@ -246,16 +272,22 @@ fn first_that_does_not_fit(
     shapes: &[GroupShape],
 ) -> FirstThatDoesNotFit {
     let checkpoint = capacity.checkpoint();
-    let mut first = FirstThatDoesNotFit { group: 0, groups_before: 0, sku: None, fitting: 0 };
-    for (groups_before, group) in packing_order(shapes.iter().map(|shape| shape.each)).into_iter().enumerate() {
+    let mut first = FirstThatDoesNotFit { group: 0, groups_before: 0, sku: None, fitting: 0, filtered: None };
+    for (groups_before, group) in placing_order(shapes).into_iter().enumerate() {
         let shape = &shapes[group];
         let (sku, fitting) = best_model(capacity, allowed, shape);
-        first = FirstThatDoesNotFit { group, groups_before, sku, fitting: fitting.min(shape.count) };
+        first = FirstThatDoesNotFit { group, groups_before, sku, fitting: fitting.min(shape.count), filtered: None };
+        if let Some(own) = &shape.filters {
+            for (row, members) in filters::assign(capacity, allowed, (shape, own), sku, &BestFit) {
+                capacity.take_for(own.members.as_ref(), row, &shape.each, members);
+            }
+        } else if fitting >= shape.count {
+            place_group(capacity, allowed, shape, &mut GroupAssignment::on(sku), &BestFit);
+        }
         if fitting < shape.count {
+            first.filtered = filters::excluded_nodes(capacity, allowed, shape);
             break;
         }
-        let mut assignment = GroupAssignment { sku, nodes: BTreeMap::new() };
-        place_group(capacity, allowed, shape, &mut assignment, &BestFit);
     }
     capacity.roll_back_to(checkpoint);
     first
@@ -263,13 +295,17 @@ fn first_that_does_not_fit(
 
 /// Returns the first model on which the whole group fits, else the one on which most members do,
 /// with their number.
-fn best_model(capacity: &FreeCapacity, allowed: &dyn NodeFilter, shape: &GroupShape) -> (SkuId, u64) {
+fn best_model(capacity: &mut FreeCapacity, allowed: &dyn NodeFilter, shape: &GroupShape) -> (SkuId, u64) {
+    let mut fitting_on = |sku| match &shape.filters {
+        Some(own) => filters::assign(capacity, allowed, (shape, own), sku, &BestFit).values().sum(),
+        None => fitting_members(capacity, allowed, shape, sku),
+    };
     if shape.each.gpu_milli == 0 {
-        return (None, fitting_members(capacity, allowed, shape, None));
+        return (None, fitting_on(None));
     }
     let mut best = (None, 0);
     for sku in shape.models() {
-        let fitting = fitting_members(capacity, allowed, shape, Some(sku));
+        let fitting = fitting_on(Some(sku));
         if best.0.is_none() || fitting > best.1 {
             best = (Some(sku), fitting);
         }

@@ -103,12 +103,12 @@ impl<'a> Placer<'a> {
         let requirements = Requirements::without_data(&spec);
         let constraints = Constraints { requirements: &requirements, allowed: &AllNodes, order };
         let feasible = self.targets.values_mut().filter_map(|target| {
-            let (scorer, shapes) = (target.scorer(&self.waste_model), target.shapes(gang, order));
+            let (scorer, shapes) = (target.scorer(&self.waste_model), target.shapes(gang, order, None));
             best_placement(target, &scorer, gang, &shapes, &constraints)
         });
         let best = feasible.min_by(|a, b| a.score.cmp(&b.score))?;
         let target = self.targets.get_mut(&best.cluster)?;
-        let placement = place_gang(target, gang, &best.assignments);
+        let placement = place_gang(target, None, gang, &best.assignments);
         target.free_capacity.commit();
         Some((best.cluster, placement))
     }

@@ -16,6 +16,7 @@ use protocol::pool::Amounts;
 use protocol::resources::Resources;
 
 use super::clusters::activity;
+use super::filters::Present;
 use super::free_capacity::{FreeCapacity, NewNode};
 use super::free_resources::FreeResources;
 use super::models::ClusterModels;
@@ -74,6 +75,7 @@ pub(super) struct ClusterSummary {
     empty: Option<FreeCapacity>,
     healthy: Option<FreeCapacity>,
     rows: Option<Arc<NodeRows>>,
+    all_rows: OnceLock<NodeRows>,
 }
 
 impl ClusterSummary {
@@ -83,7 +85,21 @@ impl ClusterSummary {
             free_capacity(nodes, &models, &profiles, |node| unassigned(node, &in_flight).filter(|_| is_open));
         let free = models.free_in(&capacity);
         let (free_or_used, empty, healthy, rows) = (OnceLock::new(), None, None, None);
-        (Self { is_open, in_flight, models, profiles, free, free_or_used, empty, healthy, rows }, capacity)
+        (
+            Self {
+                is_open,
+                in_flight,
+                models,
+                profiles,
+                free,
+                free_or_used,
+                empty,
+                healthy,
+                rows,
+                all_rows: OnceLock::new(),
+            },
+            capacity,
+        )
     }
 
     /// Summarizes a cluster, and reuses what is cached of it as far as that is still valid.
@@ -136,6 +152,11 @@ impl ClusterSummary {
         )
     }
 
+    /// Returns the rows of all nodes. Computed on first use.
+    pub(super) fn all_rows(&self, nodes: &[NodeCapacity]) -> &NodeRows {
+        self.all_rows.get_or_init(|| nodes.iter().map(|node| node.name.clone()).zip(0..).collect())
+    }
+
     /// Returns whether all of this is what would be computed of these nodes now.
     fn is_valid(&self, free: &FreeCapacity, nodes: &[NodeCapacity]) -> bool {
         let (mut anew, free_anew) = Self::new(nodes, self.is_open, self.in_flight.clone());
@@ -164,14 +185,17 @@ impl ClusterSummary {
     /// Returns the free capacity if every node were empty, healthy and open. Computed on first use.
     pub(super) fn empty(&mut self, nodes: &[NodeCapacity]) -> &mut FreeCapacity {
         let free = |node: &NodeCapacity| Some(FreeResources::of_empty(node));
-        self.empty.get_or_insert_with(|| free_capacity(nodes, &self.models, &self.profiles, free))
+        self.empty
+            .get_or_insert_with(|| free_capacity(nodes, &self.models, &self.profiles, free).with_only(Present::Nobody))
     }
 
     /// Returns the free capacity once every attempt has ended, with ghosts, sick and foreign
     /// devices and cordons as they are now. Computed on first use.
     pub(super) fn healthy(&mut self, nodes: &[NodeCapacity]) -> &mut FreeCapacity {
         let free = |node: &NodeCapacity| free_after_attempts(node).filter(|_| self.is_open);
-        self.healthy.get_or_insert_with(|| free_capacity(nodes, &self.models, &self.profiles, free))
+        self.healthy.get_or_insert_with(|| {
+            free_capacity(nodes, &self.models, &self.profiles, free).with_only(Present::ForeignPods)
+        })
     }
 
     /// Returns what the next plan can reuse. Allocations stay, because it finds most of them in flight.

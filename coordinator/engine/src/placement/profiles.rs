@@ -1,20 +1,28 @@
-//! The profiles of one cluster's nodes, and how a group accepts and prefers them. A profile is all that
-//! decides who may use a node, apart from its model and free capacity: its zone and its traits.
+//! The profiles of one cluster's nodes, and how a group accepts and prefers them. A profile is what decides for every
+//! group whether it may use a node: its zone, taints and architecture. Other labels are left to `filters`.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 use protocol::ids::Zone;
-use protocol::kubernetes::NodeTraits;
-use protocol::workload::GroupNeed;
+use protocol::kubernetes::{ARCH, Mismatch, NodeTraits, PodConstraints, Taint};
+use protocol::workload::ZoneSpec;
 
 use crate::capacity::NodeCapacity;
 
 /// A profile of a cluster, as its index. There are no more profiles than nodes.
 pub(crate) type ProfileId = u32;
 
+/// The zone and the traits of one of the profile's nodes.
 type Profile = (Option<Zone>, Option<Arc<NodeTraits>>);
+
+/// The properties in which the nodes of a profile agree.
+type ProfileKey<'n> = (Option<&'n Zone>, Option<(&'n [Taint], Option<&'n String>)>);
+
+fn key<'n>(zone: &'n Option<Zone>, traits: &'n Option<Arc<NodeTraits>>) -> ProfileKey<'n> {
+    (zone.as_ref(), traits.as_ref().map(|traits| (&traits.taints[..], traits.labels.get(ARCH))))
+}
 
 /// The profiles of one cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -27,8 +35,8 @@ pub(crate) struct NodeProfiles {
 
 impl NodeProfiles {
     pub(crate) fn of(nodes: &[NodeCapacity]) -> Self {
-        let all: BTreeSet<_> = nodes.iter().map(|node| (&node.zone, &node.traits)).collect();
-        let all: Vec<Profile> = all.into_iter().map(|(zone, traits)| (zone.clone(), traits.clone())).collect();
+        let all: BTreeMap<_, _> = nodes.iter().map(|node| (key(&node.zone, &node.traits), node)).collect();
+        let all: Vec<Profile> = all.into_values().map(|node| (node.zone.clone(), node.traits.clone())).collect();
         let traits = || all.iter().filter_map(|(_, traits)| traits.as_deref());
         let has_taints = traits().any(|traits| !traits.taints.is_empty());
         let has_arm = traits().any(NodeTraits::is_arm);
@@ -61,73 +69,52 @@ impl NodeProfiles {
 
     /// Returns the profile of one of the cluster's nodes.
     pub(crate) fn id(&self, node: &NodeCapacity) -> ProfileId {
-        self.all.partition_point(|(zone, traits)| (zone, traits) < (&node.zone, &node.traits)) as ProfileId
+        let own = key(&node.zone, &node.traits);
+        self.all.partition_point(|(zone, traits)| key(zone, traits) < own) as ProfileId
     }
 
     /// Returns how a group accepts and prefers the profiles.
-    pub(crate) fn ranks(&self, need: &GroupNeed) -> ProfileRanks {
-        let has_no_wishes = need.constraints.is_none() && need.zones.require.is_empty() && need.zones.prefer.is_empty();
-        if has_no_wishes && !self.has_taints {
+    pub(crate) fn ranks(&self, zones: &ZoneSpec, pod: Option<&PodConstraints>) -> ProfileRanks {
+        if pod.is_none() && zones.require.is_empty() && zones.prefer.is_empty() && !self.has_taints {
             return ProfileRanks::default();
         }
-        let access = |(zone, traits): &Profile| Access::of(need, zone.as_ref(), traits.as_deref());
-        ProfileRanks(self.all.iter().map(access).collect())
+        let rank = |(zone, traits): &Profile| {
+            let is_accepted = zones.allow(zone.as_ref()) && mismatch(pod, traits.as_deref()).is_none();
+            is_accepted.then(|| u8::try_from(zones.rank(zone.as_ref())).unwrap_or(u8::MAX))
+        };
+        ProfileRanks(self.all.iter().map(rank).collect())
     }
 }
 
-/// Returns how many members of a group a node admits, whatever is free on it.
-pub(crate) fn admitted(need: &GroupNeed, node: &NodeCapacity) -> u64 {
-    Access::of(need, node.zone.as_ref(), node.traits.as_deref()).map_or(0, |access| access.members)
-}
-
-/// The terms on which a group uses the nodes of a profile.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Access {
-    /// The rank of their zone, the lowest first.
-    rank: u8,
-    /// The most members on each node.
-    members: u64,
-}
-
-impl Access {
-    const FREE: Self = Self { rank: 0, members: u64::MAX };
-
-    fn of(need: &GroupNeed, zone: Option<&Zone>, traits: Option<&NodeTraits>) -> Option<Self> {
-        let members = traits.map_or(Ok(u64::MAX), |traits| traits.admits(need.constraints.as_deref())).ok()?;
-        need.zones.allow(zone).then(|| Self { rank: u8::try_from(need.zones.rank(zone)).unwrap_or(u8::MAX), members })
-    }
+/// Returns the architecture or the taint that keeps a pod from a node.
+pub(crate) fn mismatch<'a>(pod: Option<&'a PodConstraints>, node: Option<&'a NodeTraits>) -> Option<Mismatch<'a>> {
+    let node = node?;
+    let mut selector = pod.into_iter().flat_map(|pod| &pod.selector);
+    let architecture = selector.find(|wanted| wanted.key == ARCH && !wanted.allows(node.labels.get(ARCH)));
+    architecture.map(Mismatch::Label).or_else(|| node.untolerated(pod).map(Mismatch::Taint))
 }
 
 /// The ranks that a group gives to the profiles of a cluster.
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct ProfileRanks(
-    /// By profile; `None` if it is not accepted. Empty if all are equal to the group.
-    Vec<Option<Access>>,
+    /// The rank of each profile's zone; `None` if it is not accepted. Empty if all are equal to the group.
+    Vec<Option<u8>>,
 );
 
 impl ProfileRanks {
-    #[inline]
-    fn access(&self, profile: ProfileId) -> Option<Access> {
-        if self.0.is_empty() { Some(Access::FREE) } else { self.0.get(profile as usize).copied().flatten() }
-    }
-
     /// Returns the ranks of a group that accepts no other profiles than these.
     pub(crate) fn within(&self, profiles: &Range<ProfileId>) -> Self {
-        Self((0..profiles.end).map(|profile| self.access(profile).filter(|_| profiles.contains(&profile))).collect())
+        Self((0..profiles.end).map(|profile| self.of(profile).filter(|_| profiles.contains(&profile))).collect())
     }
 
     /// Returns the rank of a profile, the lowest first, or `None` if it is not accepted.
+    #[inline]
     pub(crate) fn of(&self, profile: ProfileId) -> Option<u8> {
-        self.access(profile).map(|access| access.rank)
+        if self.0.is_empty() { Some(0) } else { self.0.get(profile as usize).copied().flatten() }
     }
 
     pub(crate) fn accept(&self, profile: ProfileId) -> bool {
-        self.access(profile).is_some()
-    }
-
-    /// Returns the most members on a node of this profile.
-    pub(crate) fn admitted(&self, profile: ProfileId) -> u64 {
-        self.access(profile).map_or(0, |access| access.members)
+        self.of(profile).is_some()
     }
 }
 
@@ -135,9 +122,8 @@ impl ProfileRanks {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use protocol::capacity::Source;
-    use protocol::ids::{GroupName, NodeName};
+    use protocol::ids::NodeName;
     use protocol::resources::Resources;
-    use protocol::workload::{Spread, ZoneSpec};
 
     use super::*;
 
@@ -158,21 +144,24 @@ mod tests {
         assert_eq!(nodes.each_ref().map(|node| profiles.id(node)), [2, 0, 1, 2]);
         let looks = |prefer: &[&str], require: &[&str]| {
             let all = |names: &[&str]| names.iter().map(|name| zone(name)).collect();
-            let ranks = profiles.ranks(&GroupNeed {
-                name: GroupName::new("g").unwrap(),
-                count: 1,
-                each: Resources::ZERO,
-                skus: vec![],
-                spread: Spread::None,
-                zones: ZoneSpec { prefer: all(prefer), require: all(require) },
-                constraints: None,
-            });
+            let ranks = profiles.ranks(&ZoneSpec { prefer: all(prefer), require: all(require) }, None);
             [0, 1, 2].map(|id| ranks.of(id))
         };
         assert_eq!(looks(&[], &[]), [Some(0); 3]);
         assert_eq!(looks(&["b"], &[]), [Some(1), Some(1), Some(0)]);
         assert_eq!(looks(&["b"], &["a"]), [None, Some(1), None], "who does not say where it is may be elsewhere");
         assert_eq!(looks(&[], &["a", "b"]), [None, Some(0), Some(0)]);
+    }
+
+    #[test]
+    fn labels_and_resources_split_no_profiles() {
+        let labeled = |number: u64| {
+            let labels = [("karpenter.sh/nodepool".to_owned(), number.to_string())].into();
+            let traits =
+                NodeTraits { labels, resources: [("rdma/ib".to_owned(), number)].into(), ..NodeTraits::default() };
+            NodeCapacity { traits: Some(Arc::new(traits)), ..node(None) }
+        };
+        assert_eq!(NodeProfiles::of(&[1, 2, 3].map(labeled)).all.len(), 1);
     }
 
     #[test]

@@ -23,6 +23,8 @@ const MAX_NAMED: usize = 8;
 #[derive(Debug, Clone)]
 pub(crate) struct Requirements<'a> {
     pub(crate) spec: &'a WorkloadSpec,
+    /// `None` before its submission.
+    pub(crate) workload: Option<&'a Workload>,
     inputs: Vec<DataInput<'a>>,
     /// The cluster to whose volume claims it has written.
     home: Option<&'a ClusterName>,
@@ -55,7 +57,7 @@ impl<'a> Requirements<'a> {
             }
         }
         if unknown.is_empty() {
-            Ok(Self { spec, inputs, home: None })
+            Ok(Self { spec, workload: None, inputs, home: None })
         } else {
             Err(WaitCause::UnknownData { data: unknown })
         }
@@ -66,12 +68,12 @@ impl<'a> Requirements<'a> {
     /// # Errors
     /// As for [`Self::of`].
     pub(crate) fn of_workload(state: &'a State, workload: &'a Workload) -> Result<Self, WaitCause> {
-        Ok(Self { home: workload.home(), ..Self::of(state, &workload.spec)? })
+        Ok(Self { workload: Some(workload), home: workload.home(), ..Self::of(state, &workload.spec)? })
     }
 
     /// Returns requirements without data, for cases in which it decides nothing.
     pub(crate) fn without_data(spec: &'a WorkloadSpec) -> Self {
-        Self { spec, inputs: vec![], home: None }
+        Self { spec, workload: None, inputs: vec![], home: None }
     }
 
     /// Returns an obstacle if a cluster lacks the files that the workload wrote, or a copy of required data.

@@ -85,7 +85,13 @@ impl ZoneChoice {
 }
 
 fn within(group: &GroupShape, profiles: &Range<ProfileId>) -> GroupShape {
-    GroupShape { profiles: group.profiles.within(profiles), skus: group.skus.clone(), zones: None, ..*group }
+    GroupShape {
+        profiles: group.profiles.within(profiles),
+        skus: group.skus.clone(),
+        zones: None,
+        filters: group.filters.clone(),
+        ..*group
+    }
 }
 
 fn has_several_members(gang: &[GroupNeed]) -> bool {

@@ -464,6 +464,9 @@ fn cure(candidate: &Candidate, now: UnixMs) -> Option<String> {
         Obstacle::ClaimElsewhere { cluster } => {
             format!("spec.placement.clusters is changed to avoid {cluster}: it then starts without the files there")
         }
+        Obstacle::UnusableObject { object, problem } => {
+            format!("{object} can be used in {cluster}, where it {problem}")
+        }
         Obstacle::NoSecrets => "spec.secrets is removed, or a Kubernetes cluster has enough free capacity".to_owned(),
         Obstacle::NoFence => {
             format!("spec.onClusterLoss is wait, or the agent of {cluster} gets guards for its pods (--listen-guards)")

@@ -4,9 +4,10 @@ use protocol::workload::{Framework, GroupNeed, WorkloadSpec};
 
 use crate::capacity::{Capacity, ClusterCapacity, NodeCapacity};
 use crate::placement::clusters::{ModelOrder, TargetCluster};
+use crate::placement::filters::members_on_empty;
 use crate::placement::free_resources::FreeResources;
 use crate::placement::obstacles::{is_permanent, obstacle_to_cluster, too_small, unmet_requirement};
-use crate::placement::profiles::admitted;
+use crate::placement::profiles::mismatch;
 use crate::placement::requirements::Requirements;
 use crate::placement::zones::needs_one_zone;
 use crate::state::State;
@@ -97,7 +98,7 @@ fn surely_holds(cluster: &ClusterCapacity, gang: &[GroupNeed]) -> bool {
         };
         // All members of a group with GPUs get one model: that of the first node that holds any of
         // them.
-        let Some(first) = left.iter().position(|node| is_accepted(node) && members(node, need) > 0) else {
+        let Some(first) = left.iter().position(|node| is_accepted(node) && members(cluster, node, need) > 0) else {
             return false;
         };
         let model = left[first].sku.clone();
@@ -105,7 +106,7 @@ fn surely_holds(cluster: &ClusterCapacity, gang: &[GroupNeed]) -> bool {
         while missing > 0 && index < left.len() {
             let node = left[index];
             let has_model = need.each.gpu_milli == 0 || node.sku == model;
-            let fitting = if has_model { need.spread.most(members(node, need)) } else { 0 };
+            let fitting = if has_model { need.spread.most(members(cluster, node, need)) } else { 0 };
             missing = missing.saturating_sub(fitting);
             if fitting > 0 {
                 left.swap_remove(index);
@@ -117,8 +118,13 @@ fn surely_holds(cluster: &ClusterCapacity, gang: &[GroupNeed]) -> bool {
     })
 }
 
-fn members(node: &NodeCapacity, need: &GroupNeed) -> u64 {
-    FreeResources::of_empty(node).members(&need.each).min(admitted(need, node))
+fn members(cluster: &ClusterCapacity, node: &NodeCapacity, need: &GroupNeed) -> u64 {
+    let pod = need.constraints.as_deref();
+    if !need.zones.allow(node.zone.as_ref()) || mismatch(pod, node.traits.as_deref()).is_some() {
+        return 0;
+    }
+    let admitted = pod.map_or(u64::MAX, |pod| members_on_empty(pod, &cluster.nodes, node));
+    FreeResources::of_empty(node).members(&need.each).min(admitted)
 }
 
 /// Evaluates every empty cluster. Returns `None` as soon as the gang may fit in one.
@@ -133,9 +139,9 @@ fn evaluate_all(
     for (name, cluster) in &state.clusters {
         let obstacle = unmet_requirement(&cluster.info, requirements, framework).or_else(|| {
             let mut target = TargetCluster::alone(state, cluster, capacity.clusters.get(name));
-            let shapes = target.shapes(gang, ModelOrder::InOrder);
+            let shapes = target.shapes(gang, ModelOrder::InOrder, None);
             obstacle_to_cluster(&target, requirements, framework, gang)
-                .or_else(|| too_small(&mut target, gang, &shapes))
+                .or_else(|| too_small(&mut target, None, gang, &shapes))
         });
         let obstacle = Some(obstacle.filter(is_permanent)?);
         candidates.push(Candidate::new(name.clone(), obstacle));

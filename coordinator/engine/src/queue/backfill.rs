@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use protocol::control::GroupPlacement;
-use protocol::ids::ClusterName;
+use protocol::ids::{ClusterName, Uid};
 
 use super::models::Allowed;
 use super::preemption::{Freed, is_preemptible};
@@ -13,7 +13,10 @@ use super::request::PlacementRequest;
 use super::reservations::reservation_for_now;
 use super::{LiveWorkload, SchedulingPass};
 use crate::commands::Victim;
+use crate::placement::clusters::{ModelOrder, TargetCluster};
 use crate::placement::evaluation::{FeasibleCluster, allocate};
+use crate::placement::filters::fits_on;
+use crate::placement::fit::{BestFit, GroupShape};
 use crate::quota::admission::{AdmissionRequest, Ledger, ReservedQuota};
 use crate::state::reasons::Reserved;
 use crate::state::usage::{holds, needs};
@@ -96,12 +99,14 @@ impl<'a> SchedulingPass<'a> {
                 Release::Ending => {
                     let targets = self.placer.targets.names();
                     let ending: Vec<LiveWorkload<'a>> = targets.flat_map(|name| state.ending_in(name)).collect();
-                    ending.iter().for_each(|(_, attempt)| self.simulate_end(attempt, attempt.leaving()));
+                    ending
+                        .iter()
+                        .for_each(|(workload, attempt)| self.simulate_end(workload, attempt, attempt.leaving()));
                     ending.into_iter().filter(is_ending).collect()
                 }
                 Release::Backfills => backfills.iter().copied().filter(|backfill| !is_ending(backfill)).collect(),
             };
-            more.iter().for_each(|(_, attempt)| self.simulate_end(attempt, &attempt.placement));
+            more.iter().for_each(|(workload, attempt)| self.simulate_end(workload, attempt, &attempt.placement));
             let feasible = self.feasible_clusters(request, &gang);
             let fits_quota = |feasible: &FeasibleCluster| {
                 ledger.shortfall(pools, pool, &self.would_hold(feasible, &gang), admission).is_none()
@@ -115,7 +120,9 @@ impl<'a> SchedulingPass<'a> {
         let place = place?;
         ledger.allocate(pools, pool, &self.would_hold(&place, &gang), request.class.preemptible);
         let target = self.placer.targets.get_mut(&place.cluster)?;
-        allocate(target, &gang, &place.assignments);
+        let shapes = target.shapes(&gang, ModelOrder::InOrder, Some(request.workload));
+        let conflicting = conflicting(target, &shapes, &place, &released);
+        allocate(target, Some(request.workload), &gang, &place.assignments);
         let mut victims = vec![];
         for (backfill, attempt) in backfills {
             let is_of_pool = backfill.pool == *pool;
@@ -125,7 +132,9 @@ impl<'a> SchedulingPass<'a> {
             let any_quota = AdmissionRequest { may_use_reserved_quota: true, ..request.admission };
             let fits_quota = !is_of_pool || ledger.shortfall(pools, pool, &held, any_quota).is_none();
             let was_released = released.iter().any(|(other, _)| other.uid == backfill.uid);
-            let stays = fits_quota && (!was_released || self.take_back(attempt));
+            let stays = fits_quota
+                && !conflicting.contains(&backfill.uid)
+                && (!was_released || self.take_back(backfill, attempt));
             if stays && is_of_pool {
                 ledger.allocate(pools, pool, &held, backfill.spec.preemptible);
             }
@@ -137,14 +146,38 @@ impl<'a> SchedulingPass<'a> {
     }
 
     /// Counts the capacity of an attempt's members as free.
-    fn simulate_end(&mut self, attempt: &Attempt, members: &[GroupPlacement]) {
+    fn simulate_end(&mut self, workload: &Workload, attempt: &Attempt, members: &[GroupPlacement]) {
         if let Some(target) = self.placer.targets.get_mut(&attempt.cluster) {
             let rows = target.node_rows();
-            target.release(&rows, members);
+            target.release(&rows, workload, members);
         }
     }
 
-    fn take_back(&mut self, attempt: &Attempt) -> bool {
-        self.placer.targets.get_mut(&attempt.cluster).is_none_or(|target| target.take_back(attempt))
+    fn take_back(&mut self, workload: &Workload, attempt: &Attempt) -> bool {
+        self.placer.targets.get_mut(&attempt.cluster).is_none_or(|target| target.take_back(workload, attempt))
     }
+}
+
+/// Returns the released workloads beside which a gang's filters would keep it from its place, for example because
+/// they have its host port. Free capacity is restored afterwards.
+fn conflicting(
+    target: &mut TargetCluster<'_>,
+    gang: &[GroupShape],
+    place: &FeasibleCluster,
+    released: &[LiveWorkload<'_>],
+) -> BTreeSet<Uid> {
+    let start = target.free_capacity.checkpoint();
+    let mut conflicting = BTreeSet::new();
+    let running = released.iter().filter(|(_, attempt)| attempt.cluster == place.cluster && attempt.stop.is_none());
+    for (workload, attempt) in running {
+        let checkpoint = target.free_capacity.checkpoint();
+        if target.take_back(workload, attempt)
+            && !fits_on(&mut target.free_capacity, gang, &place.assignments, &BestFit)
+        {
+            target.free_capacity.roll_back_to(checkpoint);
+            conflicting.insert(workload.uid);
+        }
+    }
+    target.free_capacity.roll_back_to(start);
+    conflicting
 }

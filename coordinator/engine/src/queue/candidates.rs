@@ -132,7 +132,7 @@ impl<'a> SchedulingPass<'a> {
         bypassed.dedup();
         self.ledger.allocate(&self.context.state.pools, pool, held, request.class.preemptible);
         let target = self.placer.targets.get_mut(&best.cluster).expect("a feasible cluster has joined");
-        let placement = place_gang(target, gang, &best.assignments);
+        let placement = place_gang(target, Some(request.workload), gang, &best.assignments);
         debug_assert!(!holds(&placement).is_empty() || gang.is_empty(), "a placed gang holds something");
         let despite = request.avoids.first_avoided(&best.cluster, &placement).map(|(_, avoided)| avoided);
         let decision = Decision { bypassed, despite, ..decision };

@@ -115,7 +115,7 @@ impl<'a> SchedulingPass<'a> {
             return None;
         }
         let there = victims.entry(name.clone()).or_insert_with(|| Victims::of(target, context));
-        if fits_after_pending_ends(target, &gang.gang, &access, &there.ending) {
+        if fits_after_pending_ends(target, gang, &access, &there.ending) {
             return None;
         }
         let may_move = |candidate: &&VictimCandidate<'a>| {

@@ -132,7 +132,7 @@ pub(super) fn earliest_start<'a>(
         }
     };
     let rows = assignments.iter().flat_map(|assignment| assignment.nodes.keys().copied()).collect();
-    Some(start_after(rows, &relevant, &ended, context.now))
+    Some(start_after(shapes, rows, &relevant, &ended, context.now))
 }
 
 /// Returns the earliest start of a gang on these nodes, all of which are reserved for it, or `None`
@@ -152,12 +152,19 @@ pub(super) fn earliest_start_on_reserved<'a>(
     let relevant = relevant_ends(&all, target, shapes, context, gang, &|row| rows.contains(&row));
     let one_by_one: Vec<Vec<usize>> = (0..relevant.len()).map(|index| vec![index]).collect();
     let (_, ended) = first_fit(target, shapes, &ReservedBy(Some(id)), &relevant, &one_by_one)?;
-    Some(start_after(rows, &relevant, &ended, context.now))
+    Some(start_after(shapes, rows, &relevant, &ended, context.now))
 }
 
 /// Returns the start of a gang on these nodes after these attempts have ended.
-fn start_after(rows: BTreeSet<u32>, ends: &[ExpectedEnd<'_>], ended: &BTreeSet<usize>, now: UnixMs) -> EarliestStart {
-    let is_there = |end: &&ExpectedEnd<'_>| end.rows.iter().any(|row| rows.contains(row));
+fn start_after(
+    shapes: &[GroupShape],
+    rows: BTreeSet<u32>,
+    ends: &[ExpectedEnd<'_>],
+    ended: &BTreeSet<usize>,
+    now: UnixMs,
+) -> EarliestStart {
+    let is_anywhere = spans_nodes(shapes);
+    let is_there = |end: &&ExpectedEnd<'_>| is_anywhere || end.rows.iter().any(|row| rows.contains(row));
     let there = || ended.iter().filter_map(|index| ends.get(*index)).filter(is_there);
     // They are in the order of their ends.
     let last = there().next_back();
@@ -183,7 +190,8 @@ fn relevant_ends<'a>(
     is_wanted: &dyn Fn(u32) -> bool,
 ) -> Vec<ExpectedEnd<'a>> {
     let is_accepted = has_accepted_model(target, shapes);
-    let there = all.iter().filter(|end| end.rows.iter().any(|row| is_wanted(*row) && is_accepted(*row)));
+    let is_anywhere = spans_nodes(shapes);
+    let there = all.iter().filter(|end| is_anywhere || end.rows.iter().any(|row| is_wanted(*row) && is_accepted(*row)));
     let mut relevant: Vec<ExpectedEnd<'a>> = there.cloned().collect();
     let mut has_backfills = false;
     // Workloads that were backfilled for this gang are stopped as soon as it can start.
@@ -196,6 +204,11 @@ fn relevant_ends<'a>(
         relevant.sort_by_key(ExpectedEnd::rank);
     }
     relevant
+}
+
+/// Returns true if a gang may have to wait for attempts on other nodes than its own, such as the user of its volume.
+fn spans_nodes(shapes: &[GroupShape]) -> bool {
+    shapes.iter().filter_map(|shape| shape.filters.as_ref()).any(|filters| filters.spans_nodes())
 }
 
 /// Returns a function that tells whether a node has a model that the gang accepts.
@@ -218,7 +231,7 @@ fn ends_by_node(target: &mut TargetCluster<'_>, shapes: &[GroupShape], ends: &[E
     }
     let healthy = target.healthy();
     let holds = |row: u32, shape: &GroupShape| {
-        shape.profiles.accept(healthy.profile(row)) && healthy.on_node(row).members(&shape.each) > 0
+        shape.admitted(healthy, row) > 0 && healthy.on_node(row).members(&shape.each) > 0
     };
     on.retain(|row, _| shapes.iter().any(|shape| holds(*row, shape)));
     let mut nodes: Vec<Vec<usize>> = on.into_values().collect();
@@ -255,7 +268,7 @@ fn first_fit(
             for index in &steps[step - 1] {
                 if let Entry::Vacant(new) = released.entry(*index) {
                     new.insert(step);
-                    target.release(&rows, ends[*index].releases);
+                    target.release(&rows, ends[*index].workload, ends[*index].releases);
                 }
             }
             checkpoints.push(target.free_capacity.checkpoint());

@@ -128,7 +128,11 @@ impl<'a> SchedulingPass<'a> {
             let mut avoids = workload.avoids(self.context.now);
             self.quarantines.add_to(&mut avoids, workload);
             let Some(target) = self.placer.targets.get_mut(&attempt.cluster) else { continue };
-            if !can_pay(target, workload, all, group) || !stay_with_gang(target, &mut need, workload, all) {
+            let lacks_object = target.unusable_object(workload, std::slice::from_ref(&need)).is_some();
+            if lacks_object
+                || !can_pay(target, workload, all, group)
+                || !stay_with_gang(target, &mut need, workload, all)
+            {
                 continue;
             }
             let gang = std::slice::from_ref(&need);
@@ -138,14 +142,14 @@ impl<'a> SchedulingPass<'a> {
                 avoided.is_some_and(|nodes| nodes.contains_key(name))
                     || (is_apart && on_node(all, &need.name, name) > 0)
             });
-            let shapes = target.shapes(gang, ModelOrder::InOrder);
+            let shapes = target.shapes(gang, ModelOrder::InOrder, Some(workload));
             let requirements = Requirements::without_data(&workload.spec);
             let access = ReservationAccess::default();
             let constraints = Constraints { requirements: &requirements, allowed: &access, order: ModelOrder::InOrder };
             let found = best_placement(target, &target.scorer(&self.placer.waste_model), gang, &shapes, &constraints);
             closed.into_iter().for_each(|(row, reserved)| target.free_capacity.reserve_for(row, reserved));
             let Some(found) = found else { continue };
-            allocate(target, gang, &found.assignments);
+            allocate(target, Some(workload), gang, &found.assignments);
             self.ledger.allocate(pools, &workload.pool, &more, Preemptible::Yes);
             let nodes = found.assignments.first()?.nodes.keys().filter_map(|row| target.node(*row));
             let nodes = nodes.map(|node| NodeShare { node: node.name.clone(), members: 1 }).collect();

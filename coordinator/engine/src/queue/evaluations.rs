@@ -27,7 +27,7 @@ pub(super) struct EvaluationCache<'a>(BTreeMap<(ClassId, ReservationAccess), Eva
 
 /// The evaluations of all clusters for one gang.
 pub(super) struct Evaluations<'a> {
-    /// `None` if the workload avoids nodes: it sees other capacity than its equivalents.
+    /// `None` if the workload may use other nodes than its equivalents.
     class: Option<ClassId>,
     access: ReservationAccess,
     gang: Vec<GroupNeed>,
@@ -105,7 +105,7 @@ impl<'a> SchedulingPass<'a> {
         gang: &[GroupNeed],
         access: &ReservationAccess,
     ) -> Evaluations<'a> {
-        let (class, spec) = (request.avoids.is_empty().then(|| ClassId::of(request.class)), request.requirements.spec);
+        let (class, spec) = (request.shares_searches().then(|| ClassId::of(request.class)), request.requirements.spec);
         let known = class.and_then(|class| self.evaluations.0.remove(&(class, access.clone())));
         // The quota may allow other models by now, and equivalent workloads may prefer different places.
         let applies = |known: &Evaluations<'_>| {

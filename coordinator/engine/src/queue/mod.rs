@@ -71,6 +71,7 @@ use protocol::sku::Sku;
 
 use crate::capacity::Capacity;
 use crate::commands::Preemption;
+use crate::placement::filters::Repulsion;
 use crate::placement::placer::Placer;
 use crate::placement::plan_cache::PlanCache;
 use crate::quarantine::TenantQuarantines;
@@ -92,6 +93,10 @@ pub(crate) struct SchedulingPass<'a> {
     placer: Placer<'a>,
     /// Whether any cluster has Arm nodes.
     has_arm: bool,
+    /// Whether any cluster reports its scheduling facts.
+    has_facts: bool,
+    /// A number for each set of anti-affinities that has selected a workload.
+    repulsions: BTreeMap<BTreeSet<Repulsion>, usize>,
     quarantines: TenantQuarantines,
     /// All resources that are divided among pools.
     fleet: Amounts,
@@ -159,11 +164,14 @@ impl<'a> SchedulingPass<'a> {
         let ledger = fleet_usage::ledger(context, usage);
         let queues = PoolQueues::new(state, &ledger);
         let reservations = ActiveReservations::restore(&mut placer, context, &ledger, &memory.reservations);
+        let has_facts = placer.targets.values().any(|target| target.facts().is_some());
         let has_arm = placer.targets.values().any(|target| target.profiles().has_arm());
         Self {
             context,
             memory,
             has_arm,
+            has_facts,
+            repulsions: BTreeMap::new(),
             placer,
             quarantines: TenantQuarantines::of(state, capacity, context.now),
             fleet,

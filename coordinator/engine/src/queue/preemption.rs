@@ -213,7 +213,7 @@ impl<'a> SchedulingPass<'a> {
         let mut candidates: Vec<(&ClusterName, &Victims<'a>, Vec<&VictimCandidate<'a>>)> = vec![];
         for name in gang.clusters.iter().filter(|name| !served.contains(*name)) {
             let Some((target, there)) = self.placer.targets.get_mut(name).zip(victims.get(name)) else { continue };
-            if has_quota && fits_after_pending_ends(target, &gang.gang, &access, &there.ending) {
+            if has_quota && fits_after_pending_ends(target, gang, &access, &there.ending) {
                 served.insert(name.clone());
                 return None;
             }

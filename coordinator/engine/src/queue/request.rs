@@ -5,6 +5,7 @@
 //! Once one of them can't be placed, the others can't be either, and need not be evaluated.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use protocol::ids::{ClusterName, UnixMs, WorkloadName};
@@ -34,11 +35,21 @@ pub(super) struct PlacementRequest<'a> {
     pub(super) avoids: AvoidedPlaces,
     /// Whether it avoids places because of its own failures.
     has_failed: bool,
+    /// The anti-affinities of other pods that select it, but may spare the rest of its class.
+    repelled_by: Option<usize>,
     /// Its tenant, if nodes are quarantined for that.
     tenant: Option<TenantId>,
     pub(super) admission: AdmissionRequest,
     /// The reserved nodes that it may use without any condition.
     pub(super) access: ReservationAccess,
+}
+
+impl PlacementRequest<'_> {
+    /// Returns true if a search for it also serves the next workload of its class.
+    pub(super) fn shares_searches(&self) -> bool {
+        let selects_pods = self.class.identity.as_ref().is_some_and(|identity| identity.selects_pods());
+        self.avoids.is_empty() && self.repelled_by.is_none() && !selects_pods
+    }
 }
 
 /// Identifies an equivalence class by its address: each exists once.
@@ -60,6 +71,14 @@ pub(super) struct FailureKey {
     until: Option<UnixMs>,
     /// Their tenant, if that has fewer nodes than others.
     tenant: Option<TenantId>,
+    repelled_by: Option<usize>,
+}
+
+impl FailureKey {
+    /// Returns the key of a failure that holds for a whole class.
+    fn of_class(class: &EquivalenceClass) -> Self {
+        Self { class: ClassId::of(class), until: None, tenant: None, repelled_by: None }
+    }
 }
 
 /// Why a workload can't be placed now.
@@ -126,6 +145,7 @@ impl<'a> SchedulingPass<'a> {
             companion,
             avoids,
             has_failed,
+            repelled_by: self.repulsion_id(workload, &class.gang),
             tenant,
             admission,
             access: self.reservations.access(workload.uid, end),
@@ -141,7 +161,7 @@ impl<'a> SchedulingPass<'a> {
             && !entry.dependent
             && !entry.failed_before
             && !self.reservations.has(entry.uid);
-        let key = FailureKey { class: ClassId::of(&entry.class), until: None, tenant: None };
+        let key = FailureKey::of_class(&entry.class);
         self.unschedulable.get(&key).filter(|_| is_ordinary).cloned()
     }
 
@@ -160,6 +180,14 @@ impl<'a> SchedulingPass<'a> {
         }
     }
 
+    /// Returns a number for the anti-affinities of other pods that select a gang, or `None` if there are none.
+    fn repulsion_id(&mut self, workload: &Workload, gang: &[GroupNeed]) -> Option<usize> {
+        let targets = self.has_facts.then(|| self.placer.targets.values())?;
+        let all: BTreeSet<_> = targets.flat_map(|target| target.repulsions(workload, gang)).collect();
+        let next = self.repulsions.len();
+        (!all.is_empty()).then(|| *self.repulsions.entry(all).or_insert(next))
+    }
+
     /// Moves the queue of the last step to its next workload that may be schedulable: whose class
     /// has not failed, which failed somewhere before and may avoid that place, or which has a
     /// reservation.
@@ -167,9 +195,7 @@ impl<'a> SchedulingPass<'a> {
         let (unschedulable, reservations, state) = (&self.unschedulable, &self.reservations, self.context.state);
         self.queues.skip_to(|pool, next| {
             let classes = state.indices.equivalence_classes.of_pool(pool)?;
-            let has_failed = |class: &EquivalenceClass| {
-                unschedulable.contains_key(&FailureKey { class: ClassId::of(class), until: None, tenant: None })
-            };
+            let has_failed = |class: &EquivalenceClass| unschedulable.contains_key(&FailureKey::of_class(class));
             let open = classes.members.iter().filter(|(class, _)| !has_failed(class)).map(|(_, members)| members);
             let first =
                 open.chain([&classes.failed_before]).filter_map(|members| members.range(next..).next().copied());
@@ -180,5 +206,5 @@ impl<'a> SchedulingPass<'a> {
 
 fn failure_key(request: &PlacementRequest<'_>) -> FailureKey {
     let until = request.access.until.filter(|_| !request.admission.may_use_reserved_quota);
-    FailureKey { class: ClassId::of(request.class), until, tenant: request.tenant }
+    FailureKey { class: ClassId::of(request.class), until, tenant: request.tenant, repelled_by: request.repelled_by }
 }

@@ -436,7 +436,7 @@ impl<'a> ActiveReservations<'a> {
             self.looked_at += live;
             let Some(target) = placer.targets.get_mut(cluster) else { continue };
             for gang in affordable_gangs(target, &wanted.workload.spec, wanted.gang) {
-                let shapes = target.shapes(&gang, ModelOrder::InOrder);
+                let shapes = target.shapes(&gang, ModelOrder::InOrder, Some(wanted.workload));
                 let start = earliest_start(target, &mut self.ends, &shapes, context, wanted.workload.uid);
                 let Some(start) = start else { continue };
                 if best.as_ref().is_none_or(|(_, earliest)| start.rank() < earliest.rank()) {
@@ -523,7 +523,7 @@ fn start_on_reserved<'a>(
     id: ReservationId,
 ) -> Option<EarliestStart> {
     let start = affordable_gangs(target, &workload.spec, gang).into_iter().find_map(|gang| {
-        let shapes = target.shapes(&gang, ModelOrder::InOrder);
+        let shapes = target.shapes(&gang, ModelOrder::InOrder, Some(workload));
         earliest_start_on_reserved(target, ends, &shapes, context, workload.uid, rows, id)
     });
     start.or_else(|| {

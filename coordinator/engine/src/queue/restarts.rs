@@ -63,13 +63,13 @@ impl Rehearsal<'_, '_> {
         if frame == Frame::AfterFirstPlan {
             queues.plan(|workload| !is_gang(workload) && self.restart(target, workload));
         }
-        self.moved.iter().for_each(|(_, attempt)| target.release(&rows, &attempt.placement));
+        self.moved.iter().for_each(|(workload, attempt)| target.release(&rows, workload, &attempt.placement));
         queues.plan(|workload| {
             if !is_gang(workload) {
                 return self.restart(target, workload);
             }
             open_nodes_of_gang(target);
-            self.place(target, &self.gang.gang)
+            self.place(target, workload, &self.gang.gang)
         });
         // Workloads ahead of the gang can use the room beside it only in the next plan.
         queues.plan(|workload| !is_gang(workload) && self.restart(target, workload));
@@ -86,12 +86,13 @@ impl Rehearsal<'_, '_> {
                 keep_architecture(need, target.nodes_of(std::slice::from_ref(placed)).into_iter());
             }
         }
-        affordable_gangs(target, &workload.spec, &gang).into_iter().any(|option| self.place(target, &option))
+        affordable_gangs(target, &workload.spec, &gang).into_iter().any(|option| self.place(target, workload, &option))
     }
 
     /// Allocates capacity to a gang if it fits.
-    fn place(&self, target: &mut TargetCluster<'_>, gang: &[GroupNeed]) -> bool {
-        assignments(target, gang, self.access, self.scorer).map(|found| allocate(target, gang, &found)).is_some()
+    fn place(&self, target: &mut TargetCluster<'_>, workload: &Workload, gang: &[GroupNeed]) -> bool {
+        let found = assignments(target, workload, gang, self.access, self.scorer);
+        found.map(|found| allocate(target, Some(workload), gang, &found)).is_some()
     }
 }
 

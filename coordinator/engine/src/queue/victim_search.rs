@@ -19,7 +19,7 @@ use protocol::resources::Resources;
 
 use super::preemption::BlockedGang;
 use super::reservations::ReservationAccess;
-use super::victims::{PreemptionCost, VictimCandidate, VictimSet, assignments};
+use super::victims::{Ending, PreemptionCost, VictimCandidate, VictimSet, assignments};
 use crate::placement::clusters::{ModelOrder, TargetCluster};
 use crate::placement::fit::{BestFit, packing_order};
 use crate::placement::free_resources::FreeResources;
@@ -119,12 +119,12 @@ impl<'a> VictimQuery<'_, 'a> {
         &self,
         target: &mut TargetCluster<'a>,
         candidates: &[&'c VictimCandidate<'a>],
-        ending: &[&GroupPlacement],
+        ending: &[Ending<'_>],
     ) -> Option<VictimSet<'c, 'a>> {
         let extra = candidates.iter().take_while(|candidate| !candidate.is_whole()).count();
         let search = VictimSearch { query: *self, candidates, rows: target.node_rows() };
         let checkpoint = target.free_capacity.checkpoint();
-        target.release(&search.rows, ending.iter().copied());
+        ending.iter().for_each(|(workload, members)| target.release(&search.rows, workload, members));
         let is_possible = search.could_suffice(target);
         let mut selection = if extra > 0 && is_possible { search.greedy(target, 0..extra, &[]) } else { None };
         if is_possible && selection.is_none() && extra < candidates.len() {
@@ -200,20 +200,16 @@ impl<'a> VictimSearch<'_, '_, 'a> {
         }
         let is_open = |row: &u32| access.allows_node(target.free_capacity.reserved_for(*row));
         let open: Vec<u32> = self.rows.values().copied().filter(is_open).collect();
-        target.shapes(&gang.gang, ModelOrder::InOrder).iter().all(|shape| {
+        target.shapes(&gang.gang, ModelOrder::InOrder, Some(gang.workload)).iter().all(|shape| {
             let models: BTreeSet<u16> = shape.models().collect();
             let has_model = |row: u32| {
                 shape.each.gpu_milli == 0 || target.free_capacity.sku(row).is_some_and(|sku| models.contains(&sku))
             };
-            let is_accepted = |row: u32| has_model(row) && shape.profiles.accept(target.free_capacity.profile(row));
             let fits_on = |row: u32| {
                 let on_node = free.get(&row).unwrap_or(target.free_capacity.on_node(row));
-                shape
-                    .spread
-                    .most(on_node.members(&shape.each))
-                    .min(shape.profiles.admitted(target.free_capacity.profile(row)))
+                shape.spread.most(on_node.members(&shape.each)).min(shape.admitted(&target.free_capacity, row))
             };
-            let fit = open.iter().filter(|row| is_accepted(**row)).map(|row| fits_on(*row));
+            let fit = open.iter().filter(|row| has_model(**row)).map(|row| fits_on(*row));
             fit.fold(0, u64::saturating_add) >= shape.count
         })
     }
@@ -230,7 +226,8 @@ impl<'a> VictimSearch<'_, '_, 'a> {
 
     /// Returns the rows on which the gang fits now.
     fn rows_of_gang(&self, target: &mut TargetCluster<'_>) -> Option<BTreeSet<u32>> {
-        let assignments = assignments(target, &self.query.gang.gang, self.query.access, &BestFit)?;
+        let assignments =
+            assignments(target, self.query.gang.workload, &self.query.gang.gang, self.query.access, &BestFit)?;
         Some(assignments.iter().flat_map(|assignment| assignment.nodes.keys().copied()).collect())
     }
 
@@ -240,7 +237,7 @@ impl<'a> VictimSearch<'_, '_, 'a> {
         let mut released = self.nothing_released();
         for &index in selection {
             let frees = released.add(&self.query, self.candidates[index])?;
-            target.release(&self.rows, frees.iter());
+            target.release(&self.rows, self.candidates[index].workload(), &frees);
         }
         Some(released)
     }
@@ -336,13 +333,15 @@ impl<'a> VictimSearch<'_, '_, 'a> {
     fn release_step(&self, target: &mut TargetCluster<'_>, released: &mut Released, step: &[usize]) -> bool {
         if let [one] = step {
             let Some(frees) = released.add(&self.query, self.candidates[*one]) else { return false };
-            target.release(&self.rows, frees.iter());
+            target.release(&self.rows, self.candidates[*one].workload(), &frees);
             return true;
         }
         let mut after = released.clone();
         let all: Option<Vec<_>> = step.iter().map(|&index| after.add(&self.query, self.candidates[index])).collect();
         let Some(all) = all else { return false };
-        all.iter().for_each(|frees| target.release(&self.rows, frees.iter()));
+        for (index, frees) in step.iter().zip(&all) {
+            target.release(&self.rows, self.candidates[*index].workload(), frees);
+        }
         *released = after;
         true
     }
@@ -353,6 +352,7 @@ impl<'a> VictimSearch<'_, '_, 'a> {
         let (gang, candidates) = (&self.query.gang.gang, self.candidates);
         let Some(&largest) = packing_order(gang.iter().map(|group| group.each)).first() else { return vec![] };
         let each = &gang[largest].each;
+        let shape = &target.shapes(gang, ModelOrder::InOrder, Some(self.query.gang.workload))[largest];
         let mut on_node: BTreeMap<u32, Vec<(usize, Resources, u64)>> = BTreeMap::new();
         for index in among {
             for group in candidates[index].frees() {
@@ -363,6 +363,7 @@ impl<'a> VictimSearch<'_, '_, 'a> {
                 }
             }
         }
+        on_node.retain(|row, _| shape.admitted(&target.free_capacity, *row) > 0);
         let mut nodes: Vec<(SelectionCost, Selection)> = vec![];
         for (row, held) in on_node {
             let free = target.free_capacity.on_node(row);

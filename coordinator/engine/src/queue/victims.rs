@@ -16,7 +16,7 @@ use protocol::pool::QueueOrder;
 use protocol::workload::GroupNeed;
 
 use super::PlanContext;
-use super::preemption::{Freed, is_preemptible};
+use super::preemption::{BlockedGang, Freed, is_preemptible};
 use super::reservations::ReservationAccess;
 pub(super) use super::victim_search::VictimQuery;
 use crate::capacity::{IDLE_AFTER_MS, IDLE_PERCENT};
@@ -118,11 +118,14 @@ fn extra_members<'a>(
     all
 }
 
+/// Members that are being ended, with their workload.
+pub(super) type Ending<'a> = (&'a Workload, &'a [GroupPlacement]);
+
 /// Possible victims in one cluster, and attempts that are already ending there.
 #[derive(Default)]
 pub(super) struct Victims<'a> {
     /// Attempts that are ending, and members that leave attempts which go on.
-    pub(super) ending: Vec<&'a GroupPlacement>,
+    pub(super) ending: Vec<Ending<'a>>,
     /// Extra members first, then whole attempts; the cheapest first.
     pub(super) candidates: Vec<VictimCandidate<'a>>,
 }
@@ -131,9 +134,11 @@ impl<'a> Victims<'a> {
     pub(super) fn of(target: &TargetCluster<'a>, context: PlanContext<'a>) -> Self {
         let mut victims = Self::default();
         for (workload, attempt) in target.live() {
-            victims.ending.extend(attempt.leaving());
+            if !attempt.leaving().is_empty() {
+                victims.ending.push((workload, attempt.leaving()));
+            }
             if attempt.stop.is_some() {
-                victims.ending.extend(&attempt.placement);
+                victims.ending.push((workload, &attempt.placement));
                 continue;
             }
             if workload.phase == Phase::Running {
@@ -192,14 +197,14 @@ impl VictimSet<'_, '_> {
 /// Returns whether a gang fits once what is ending already has ended.
 pub(super) fn fits_after_pending_ends(
     target: &mut TargetCluster<'_>,
-    gang: &[GroupNeed],
+    gang: &BlockedGang<'_>,
     access: &ReservationAccess,
-    ending: &[&GroupPlacement],
+    ending: &[Ending<'_>],
 ) -> bool {
     let checkpoint = target.free_capacity.checkpoint();
     let rows = target.node_rows();
-    target.release(&rows, ending.iter().copied());
-    let fits = assignments(target, gang, access, &BestFit).is_some();
+    ending.iter().for_each(|(workload, members)| target.release(&rows, workload, members));
+    let fits = assignments(target, gang.workload, &gang.gang, access, &BestFit).is_some();
     target.free_capacity.roll_back_to(checkpoint);
     fits
 }
@@ -207,11 +212,12 @@ pub(super) fn fits_after_pending_ends(
 /// Returns where a gang fits now.
 pub(super) fn assignments(
     target: &mut TargetCluster<'_>,
+    workload: &Workload,
     gang: &[GroupNeed],
     access: &ReservationAccess,
     scorer: &dyn Scorer,
 ) -> Option<Vec<GroupAssignment>> {
-    let shapes = target.shapes(gang, ModelOrder::InOrder);
+    let shapes = target.shapes(gang, ModelOrder::InOrder, Some(workload));
     match fit(&mut target.free_capacity, access, &shapes, scorer) {
         Fit::Fits(assignments, _) => Some(assignments),
         Fit::No | Fit::NotFound => None,

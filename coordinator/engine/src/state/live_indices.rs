@@ -1,6 +1,6 @@
 //! Indices of live attempts, so that plans and leases need not look at all of them: attempts that a
-//! capacity frame may not include, attempts that are ending, and attempts with an idle timeout or a
-//! fence.
+//! capacity frame may not include, attempts that are ending, and attempts with an idle timeout, a
+//! fence or a pod anti-affinity.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -25,6 +25,8 @@ pub(crate) struct LiveIndices {
     with_idle_timeout: ByCluster<CommandNumber>,
     /// Attempts that end themselves without a lease, by launch.
     with_fence: ByCluster<CommandNumber>,
+    /// Attempts whose pods keep others away, by launch.
+    with_anti_affinity: ByCluster<CommandNumber>,
 }
 
 impl LiveIndices {
@@ -36,6 +38,10 @@ impl LiveIndices {
         if workload.spec.idle_timeout.is_some() {
             insert(&mut self.with_idle_timeout, workload, attempt, attempt.launch);
         }
+        let mut pods = attempt.placement.iter().filter_map(|group| workload.spec.constraints_of(&group.group));
+        if pods.any(|pod| pod.rules.as_ref().is_some_and(|rules| !rules.anti_affinity.is_empty())) {
+            insert(&mut self.with_anti_affinity, workload, attempt, attempt.launch);
+        }
         if workload.spec.fence().is_some() {
             insert(&mut self.with_fence, workload, attempt, attempt.launch);
         }
@@ -45,6 +51,7 @@ impl LiveIndices {
         remove(&mut self.by_last_addition, attempt, by_last_addition(attempt));
         remove(&mut self.ending, attempt, attempt.launch);
         remove(&mut self.with_idle_timeout, attempt, attempt.launch);
+        remove(&mut self.with_anti_affinity, attempt, attempt.launch);
         remove(&mut self.with_fence, attempt, attempt.launch);
     }
 }
@@ -109,6 +116,12 @@ impl State {
     /// Returns the live attempts in a cluster that have a fence, in the order of their launches.
     pub fn with_fence_in(&self, cluster: &ClusterName) -> impl Iterator<Item = (&Workload, &Attempt)> {
         let keys = self.indices.live_indices.with_fence.get(cluster).into_iter().flat_map(OrdMap::values);
+        keys.filter_map(|key| self.live_workload(key))
+    }
+
+    /// Returns the live attempts in a cluster whose pods have a required anti-affinity.
+    pub(crate) fn with_anti_affinity_in(&self, cluster: &ClusterName) -> impl Iterator<Item = LiveWorkload<'_>> {
+        let keys = self.indices.live_indices.with_anti_affinity.get(cluster).into_iter().flat_map(OrdMap::values);
         keys.filter_map(|key| self.live_workload(key))
     }
 

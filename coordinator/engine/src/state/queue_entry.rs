@@ -11,6 +11,7 @@ use protocol::resources::{Money, Resources};
 use protocol::workload::{Features, Framework, GroupNeed, Preemptible};
 
 use super::{QueueKey, Workload};
+use crate::placement::filters::PodIdentity;
 
 /// The data of a queued workload that a plan reads before the workload itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,6 +43,7 @@ pub(crate) struct EquivalenceClass {
     /// The clusters that it requires, and those that it avoids.
     pub(crate) clusters: [Vec<ClusterName>; 2],
     pub(crate) gang: Vec<GroupNeed>,
+    pub(crate) identity: Option<Box<PodIdentity>>,
     /// Its cost limit per hour.
     pub(crate) max_cost: Option<Money>,
     /// The workload in whose cluster it must run.
@@ -81,6 +83,7 @@ impl EquivalenceClass {
             },
             regions: spec.placement.regions.require.clone(),
             clusters: [spec.placement.clusters.require.clone(), spec.placement.clusters.avoid.clone()],
+            identity: PodIdentity::of(workload, &gang),
             gang,
             max_cost: spec.placement.max_cost_per_hour,
             companion: spec.placement.same_cluster_as.clone().map(|name| (namespace.clone(), name)),

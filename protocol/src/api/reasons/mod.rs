@@ -267,6 +267,14 @@ pub enum Obstacle {
         /// That cluster.
         cluster: ClusterName,
     },
+    /// An object that the scheduler needs for its pods, such as a volume claim, is missing or can't be used now.
+    #[n(42, level = 7)]
+    UnusableObject {
+        /// Its kind and name.
+        object: String,
+        /// The problem, as the end of a sentence about the object.
+        problem: String,
+    },
 }
 
 /// How long a place is avoided, and why.
@@ -285,7 +293,7 @@ pub struct Avoided {
     pub is_quarantine: bool,
 }
 
-/// Nodes that a group may not use because of a taint, a selector or an extended resource.
+/// Nodes that a group may not use because of a taint, or of another filter of Kubernetes' scheduler.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
 pub struct ExcludedNodes {
     /// Their number.

@@ -133,6 +133,7 @@ impl fmt::Display for Obstacle {
                     None => Ok(()),
                 }
             }
+            Obstacle::UnusableObject { object, problem } => write!(f, "{object} {problem}"),
             Obstacle::TooDear { most, least } => {
                 write!(f, "costs at least {least} per hour; the workload pays at most {most}")
             }

@@ -73,6 +73,16 @@ fn affinity_waits_for_a_pod_in_its_namespace() {
 }
 
 #[test]
+fn affinity_waits_until_the_other_job_runs() {
+    let mut world = World::new(&["a-1"]);
+    world.submit("cache", job("cache", 1, 1, json!({})));
+    world.submit("reader", job("reader", 1, 1, together(term(ZONE, "cache"))));
+    world.assert_waits("reader", "has no pods with app=cache");
+    world.0.report("cache", AttemptState::Running);
+    assert_eq!(world.planned("reader"), "a-1");
+}
+
+#[test]
 fn head_starts_where_its_workers_can_follow() {
     // Trying every node for the head would exceed the search's budget.
     let names: Vec<String> = (0..600).map(|number| format!("a-{number:03}")).collect();

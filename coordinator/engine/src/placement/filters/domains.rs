@@ -83,7 +83,10 @@ impl Demand {
             Demand::AntiAffinity(term) => term_selects(term, own, pod, facts),
             Demand::NotRepelled(key) => repelling_terms(pod, own, facts).any(|term| term.topology_key == *key),
             Demand::Affinity(_) => {
-                own.rules().is_some_and(|rules| rules.affinity.iter().all(|term| term_selects(term, own, pod, facts)))
+                let terms = own.rules().map_or(&[][..], |rules| &rules.affinity);
+                let is_selected = |pod: &dyn Pod| terms.iter().all(|term| term_selects(term, own, pod, facts));
+                // A member that can't be the first pod is refused if the one that it follows is late, or gone.
+                is_selected(pod) && (pod.is_settled() || pod.owner() == own.owner() || is_selected(own))
             }
             Demand::Spread(constraint) => {
                 // Unlike in an affinity, an empty selector counts nothing here.

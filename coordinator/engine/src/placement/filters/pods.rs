@@ -27,6 +27,8 @@ pub(super) trait Pod: Debug + Send + Sync {
     fn objects(&self) -> &[ObjectUse];
     fn disks(&self) -> &[Disk];
     fn is_terminating(&self) -> bool;
+    /// Returns true if it is on its node, and not about to leave.
+    fn is_settled(&self) -> bool;
 }
 
 impl Pod for ForeignPod {
@@ -61,6 +63,10 @@ impl Pod for ForeignPod {
     fn is_terminating(&self) -> bool {
         self.is_terminating
     }
+
+    fn is_settled(&self) -> bool {
+        !self.is_terminating
+    }
 }
 
 /// The pods of one group of a workload.
@@ -69,6 +75,7 @@ pub(crate) struct Members {
     uid: Uid,
     key: WorkloadKey,
     group: GroupName,
+    is_running: bool,
     labels: Option<Arc<LabelSet>>,
     pub(super) constraints: Option<Arc<PodConstraints>>,
 }
@@ -79,6 +86,7 @@ impl Members {
             uid: workload.uid,
             key: workload.key.clone(),
             group: group.clone(),
+            is_running: workload.live_attempt().is_some_and(|live| live.running_at.is_some() && live.stop.is_none()),
             labels: workload.spec.labels_of(group),
             constraints: workload.spec.constraints_of(group),
         }
@@ -126,6 +134,10 @@ impl Pod for Members {
 
     fn is_terminating(&self) -> bool {
         false
+    }
+
+    fn is_settled(&self) -> bool {
+        self.is_running
     }
 }
 

@@ -13,7 +13,7 @@ use protocol::codec::{IntegerLists, encode_agent_frame};
 use protocol::control::{AgentMessage, AttemptReport, AttemptState, ClusterInfo};
 use protocol::ids::{AttemptId, Incarnation, MonotonicMs, ReplicaId, Term, WorkloadName};
 use protocol::node::NodeFrame;
-use protocol::quic::{Credentials, PACKED_AGENT_ALPN, client_config, read_frame, replica_server_name};
+use protocol::quic::{Credentials, agent_config, column_encoding, read_frame, replica_server_name};
 use protocol::workload::Framework;
 use quinn::{Endpoint, RecvStream, SendStream};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -61,14 +61,13 @@ impl Agents {
         let mut sessions = vec![];
         for (cluster, first) in (0..nodes).step_by(CLUSTER).enumerate() {
             let name = format!("cluster-{cluster:03}");
-            let config =
-                client_config(&Credentials::load(&federation.identity("--cluster", &name)?)?, PACKED_AGENT_ALPN)?;
+            let config = agent_config(&Credentials::load(&federation.identity("--cluster", &name)?)?)?;
             let (endpoint, mut links) = (Endpoint::client((Ipv4Addr::LOCALHOST, 0).into())?, vec![]);
             for replica in &federation.replicas {
                 let id = ReplicaId(replica.id as u64);
                 let connection = endpoint.connect_with(config.clone(), replica.quic, &replica_server_name(id))?.await?;
                 let ((send, receive), (link, messages)) = (connection.open_bi().await?, unbounded_channel());
-                agents.spawn(write(send, messages));
+                agents.spawn(write(send, messages, column_encoding(&connection)));
                 links.push(link);
                 sessions.push(agents.clone().read(cluster, id, receive));
             }
@@ -186,13 +185,15 @@ fn open(name: &str, nodes: Vec<DeclaredNode>) -> Result<Agent> {
     Ok(Agent::open(journal, config, vec![], MonotonicMs(0), now)?.0)
 }
 
-async fn write(mut stream: SendStream, mut messages: UnboundedReceiver<AgentMessage>) -> Result<()> {
+async fn write(
+    mut stream: SendStream,
+    mut messages: UnboundedReceiver<AgentMessage>,
+    encoding: IntegerLists,
+) -> Result<()> {
     let mut waiting = vec![];
     while messages.recv_many(&mut waiting, 4096).await > 0 {
-        let frames = waiting
-            .drain(..)
-            .map(|message| encode_agent_frame(&message, IntegerLists::Packed))
-            .collect::<Result<Vec<_>, _>>()?;
+        let frames =
+            waiting.drain(..).map(|message| encode_agent_frame(&message, encoding)).collect::<Result<Vec<_>, _>>()?;
         stream.write_all(&frames.concat()).await?;
     }
     Ok(())

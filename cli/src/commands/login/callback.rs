@@ -54,7 +54,10 @@ fn query(head: &str) -> Option<HashMap<String, String>> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::time::timeout;
 
     use super::*;
 
@@ -77,5 +80,23 @@ mod tests {
             assert!(page.contains(expected), "{target}: {page}");
         }
         assert_eq!(received.await.unwrap().unwrap()["code"], "a/b");
+    }
+
+    #[tokio::test]
+    async fn connection_above_limit_waits_for_free_slot() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let mut received = tokio::spawn(receive(listener, "ours"));
+        let mut idle = vec![];
+        for _ in 0..MAX_CONNECTIONS {
+            idle.push(TcpStream::connect(address).await.unwrap());
+        }
+        let mut browser = TcpStream::connect(address).await.unwrap();
+        browser.write_all(b"GET /callback?state=ours&code=x HTTP/1.1\r\n\r\n").await.unwrap();
+        assert!(timeout(Duration::from_millis(200), &mut received).await.is_err());
+        idle.pop();
+        // The other connections have not timed out by then.
+        let query = timeout(HEAD_LIMITS.1 / 2, received).await.unwrap();
+        assert_eq!(query.unwrap().unwrap()["code"], "x");
     }
 }

@@ -31,6 +31,10 @@ const AGENTS: &str = "admin";
 /// The leader is killed, the next one is paused for longer than the Lease, and the third is ended.
 /// Each time another one takes over in time, running workloads continue, and no object is created
 /// twice.
+///
+/// It takes about 140 s longer if a leader is interrupted between an attempt's record and its Job. The
+/// last leader inherits that attempt, and waits 70 s for a late request both before and after it deletes
+/// the attempt's objects.
 // Covers: fault 22.
 pub fn moves(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     let (binaries, runtime) = (programs(&Settings::with_fake_nodes("").tools())?, runtime()?);

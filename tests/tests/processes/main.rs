@@ -39,6 +39,7 @@ mod install;
 mod issuers;
 mod kubectl;
 mod kubernetes;
+mod landing;
 mod large;
 mod leadership;
 mod ledger;
@@ -113,6 +114,7 @@ const TESTS: &[(&str, Test)] = &[
     ("sign_in::teams_are_isolated", sign_in::two_teams),
     ("sign_in::coordinator_reloads_files_and_fails_closed", sign_in::of_a_coordinator),
     ("sign_in::works_in_a_browser", sign_in::in_a_browser),
+    ("landing::gangs_start_whole_or_name_their_obstacle", landing::cases::all),
     ("dev::sigterm_stops_workloads_and_restart_retries_them", dev::ends_and_comes_back),
     ("dev::log_filter_selects_by_span", dev::logs_spans),
     ("dev::signal_during_startup_exits_cleanly", dev::ends_while_starting),
@@ -131,6 +133,7 @@ const TESTS: &[(&str, Test)] = &[
     ("histories::checker_detects_invalid_histories", histories::finds_faults),
     ("attempts::attempt_outlives_agent_and_reports_once", attempts::outlive_their_agent),
     ("attempts::agent_crash_during_launch_starts_attempt_once", attempts::killed_in_mid_launch),
+    ("landing::random_gangs_land_as_planned", landing::random::gangs),
     ("attempts::killed_guard_causes_retry", attempts::guard_killed),
     ("attempts::cancellation_applies_after_agent_restart", attempts::cancelled_without_agent),
     ("attempts::wiped_agent_requires_manual_forget", attempts::forgotten),

@@ -60,6 +60,7 @@ mod releases;
 mod rights;
 mod shares;
 mod sign_in;
+mod takeover;
 mod tokens;
 mod torch;
 mod upgrades;

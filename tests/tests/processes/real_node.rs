@@ -22,6 +22,7 @@ use super::fenced;
 use super::native_ray;
 use super::planes::{made, programs, runtime, with_h100_nodes};
 use super::program::{CommandResult, Program};
+use super::takeover::Takeover;
 use crate::TestResult;
 
 /// The time after which a workload counts as hung. Ray and Spark may wait for each other, and all pods together
@@ -75,7 +76,7 @@ pub fn frameworks(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
         Ok(cli(&["why", "batch"])?.with_code(0)?.out.contains("\"answer\" not found").then_some(()))
     })?;
     runtime.block_on(make_answer(&planes[0].client()))?;
-    let scene = Scenario { federation: &federation, plane: &planes[0], cli: &cli, began };
+    let scene = Scenario { api: federation.another_api()?, plane: &planes[0], cli: &cli, began };
     std::thread::scope(|threads| {
         // The page is available before all of Ray has started, and gone after the job has ended.
         let page = threads.spawn(|| dashboard::visit(test_env, &servers, "ray", "/api/version", HANG_TIMEOUT));
@@ -91,8 +92,11 @@ pub fn frameworks(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
         ensure!(response.contains("ray_version"), "Ray's dashboard says {response}");
         anyhow::Ok(())
     })?;
+    federation.agent_arguments = of_north.clone();
+    let takeover = Takeover { runtime: &runtime, plane: &planes[0], timeout: HANG_TIMEOUT };
     // A `RayJob` manifest, which starts after the first Ray workload has released its resources.
-    cli(&["submit", "-f", &native_ray::file(test_env)?])?.with_code(0)?;
+    let file = native_ray::file(test_env)?;
+    takeover.of_ray(&mut federation, native_ray::NAME, || cli(&["submit", "-f", &file])?.with_code(0).map(drop))?;
     let follower = test_env.start("cubes", &["--server", &servers, "logs", "--follow", native_ray::NAME])?;
     wait_for("Ray's submitter", HANG_TIMEOUT, || {
         Ok(runtime.block_on(native_ray::lose_submitter(&planes[0].client()))?.then_some(()))
@@ -101,7 +105,7 @@ pub fn frameworks(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     // Spark without an operator that submits it.
     runtime.block_on(forget_spark_applications(&planes[0].client()))?;
     let (_, _, says) = workloads().into_iter().next_back().context("the last is Spark's")?;
-    federation.api.submit(&workload("alone", spark()))?;
+    takeover.of_spark(&mut federation, "alone", || scene.api.submit(&workload("alone", spark())))?;
     let follower = test_env.start("alone", &["--server", &servers, "logs", "--follow", "alone"])?;
     scene.succeeds("alone", &says, follower)?;
     let pods = made(&planes[0], "create", "pods")?.into_iter().map(|entry| entry.name);
@@ -146,7 +150,7 @@ fn an_image_that_nobody_has(
 }
 
 struct Scenario<'a, F> {
-    federation: &'a Federation<'a>,
+    api: super::api::Api,
     plane: &'a ControlPlane,
     cli: &'a F,
     began: Instant,
@@ -160,7 +164,7 @@ impl<F: Fn(&[&str]) -> anyhow::Result<CommandResult>> Scenario<'_, F> {
             if let Some(crash) = self.plane.crash() {
                 bail!("{crash}");
             }
-            let workload = self.federation.api.workloads()?.remove(name).context("it is not there")?;
+            let workload = self.api.workloads()?.remove(name).context("it is not there")?;
             match &*phase(&workload) {
                 "Succeeded" => Ok(Some(workload)),
                 "Failed" | "Unknown" => bail!("{workload:#}"),

@@ -44,8 +44,8 @@ pub fn follow_kubernetes(test_env: &TestEnvironment) -> anyhow::Result<TestResul
     Ok(TestResult::Passed)
 }
 
-/// A job whose Secret or volume claim is missing tries the other cluster. Only a real kubelet reports a
-/// missing Secret, so the first cluster has one.
+/// A job whose Secret is missing tries the other cluster, and one whose volume claim is missing stays queued. Only a
+/// real kubelet reports a missing Secret, so the first cluster has one.
 pub fn missing_objects(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     node::check()?;
     let real =
@@ -82,8 +82,7 @@ pub fn missing_objects(test_env: &TestEnvironment) -> anyhow::Result<TestResult>
     ])?;
     scene.ends("variable", "Succeeded", &CLUSTERS, TIMEOUT * 2)?;
     scene.ends("file", "Succeeded", &CLUSTERS, TIMEOUT * 2)?;
-    let status = scene.ends("claim", "Failed", &CLUSTERS, TIMEOUT * 2)?;
-    ensure!(status.contains("corpus"), "{status}");
+    scene.waits_for("claim", "corpus")?;
     federation.stop()?;
     planes.into_iter().try_for_each(|plane| plane.end().map(drop))?;
     Ok(TestResult::Passed)

@@ -256,7 +256,7 @@ fn workloads() -> [(&'static str, &'static str, Value); 6] {
     let group = |name: &str, count: u32| json!({"name": name, "count": count, "cpu": 1, "memory": "1Gi"});
     let mut with_gpu = group("w", 1);
     (with_gpu["gpus"], with_gpu["gpu"]) = (json!(1), json!(["L4"]));
-    let no_requests = json!({"spec": {"containers": [{"name": "c", "image": "none"}]}});
+    let no_requests = json!({"spec": {"priorityClassName": "high", "containers": [{"name": "c", "image": "none"}]}});
     let dynamic = json!({"apiVersion": "sparkoperator.k8s.io/v1beta2", "kind": "SparkApplication", "spec": {
         "type": "Python", "mode": "cluster", "sparkVersion": "4.0.1", "image": "none", "mainApplicationFile": "local:///pi.py",
         "driver": {}, "executor": {}, "dynamicAllocation": {"enabled": true, "minExecutors": 1, "maxExecutors": 2},
@@ -369,7 +369,10 @@ impl Scenario<'_> {
                 "pool": {"name": node, "generation": 1, "resourceSliceCount": 1},
             },
         });
-        let mut given = vec![namespace("crowded"), namespace("plain"), quota, slice];
+        let class = json!({
+            "apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": {"name": "high"}, "value": 1000,
+        });
+        let mut given = vec![namespace("crowded"), namespace("plain"), quota, slice, class];
         given
             .extend(["sparks", "dynamic"].into_iter().flat_map(|name| [namespace(name), account(name), binding(name)]));
         self.kubectl.give(&["create", "-f", "-"], &given)?;

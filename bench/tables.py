@@ -102,6 +102,16 @@ def quality(data: Any) -> Iterator[Row]:
         )
 
 
+def landing(data: Any) -> Iterator[Row]:
+    ours = data["allocated_percent"]
+    baseline = data["kube_scheduler_allocated_percent"]
+    figure = f"GPUs allocated to complete gangs, real scheduler, {data['nodes']} simulated nodes, synthetic jobs"
+    yield Row(figure, f"{ours:.1f}%; kube-scheduler alone {baseline:.1f}%", "above kube-scheduler", ours > baseline)
+    result = "{pods_off_plan} and {partial_gangs}; kube-scheduler alone starts {kube_scheduler_partial_gangs} partly"
+    met = data["pods_off_plan"] == data["partial_gangs"] == 0
+    yield Row("Pods off their planned node, and partly started gangs", result.format_map(data), "0 and 0", met)
+
+
 def waits(data: Any) -> Iterator[Row]:
     baselines = [run for run in data["runs"] if run["policy"] != "tidewater"]
     wait = min(run["mean_wait_s"] for run in baselines)
@@ -125,7 +135,7 @@ def load(name: str) -> Any:
 
 def table(*, full: bool) -> str:
     text = "| Benchmark | Figure | Measured | Target | Met |\n|---|---|---|---|---|\n"
-    for benchmark in (ingest, plan, durable, failover, footprint, quality, waits):
+    for benchmark in (ingest, plan, durable, failover, footprint, quality, landing, waits):
         name = benchmark.__name__
         for row in benchmark(load(name)):
             if full or row.in_readme:

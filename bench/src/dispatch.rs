@@ -33,6 +33,7 @@ use crate::clients::tidewater::Submitter;
 use crate::cores::Halves;
 use crate::federation::{CLUSTERS, Federation};
 use crate::jobs::without_owner;
+use crate::landing::gates;
 use crate::result::{Figures, load_average, round, table};
 use crate::usage::cpu;
 
@@ -101,7 +102,9 @@ pub fn run(quick: bool) -> Result<Figures> {
     bar.set_style(ProgressStyle::with_template("{msg:40} {bar:40} {pos}/{len} {elapsed}")?);
     let measured = runtime.block_on(measure(&program, folder.path(), &sizes, &bar))?;
     bar.finish_and_clear();
-    Ok(figures(&measured, load_before))
+    let mut figures = figures(&measured, load_before);
+    runtime.block_on(gates::add_rate(&mut figures, &program, folder.path(), quick))?;
+    Ok(figures)
 }
 
 /// The results of both sides under the same condition.

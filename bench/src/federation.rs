@@ -136,8 +136,13 @@ impl Federation {
     /// Starts the agents of the first clusters, which are Kubernetes clusters with these
     /// kubeconfigs. When the agents end, their attempts continue.
     pub async fn start_kubernetes_agents(&mut self, kubeconfigs: &[PathBuf]) -> Result<()> {
+        self.start_kubernetes_agents_with(kubeconfigs, &[]).await
+    }
+
+    /// Starts such agents with further arguments.
+    pub async fn start_kubernetes_agents_with(&mut self, kubeconfigs: &[PathBuf], arguments: &[&str]) -> Result<()> {
         self.start_agents_of(kubeconfigs.len(), |cluster, command| {
-            command.arg("--kubernetes").arg("--kubeconfig").arg(&kubeconfigs[cluster]);
+            command.arg("--kubernetes").arg("--kubeconfig").arg(&kubeconfigs[cluster]).args(arguments);
         })
         .await
     }

@@ -18,6 +18,7 @@ mod grace;
 mod ingest;
 mod jobs;
 mod kubernetes_api;
+mod landing;
 mod load;
 mod nodes;
 mod plan;
@@ -53,6 +54,8 @@ enum Name {
     Decide,
     /// Allocated GPUs at saturation, by trace and policy
     Quality,
+    /// Gangs on 200 simulated nodes through the real scheduler, compared with plain Jobs
+    Landing,
     /// An agent with 5,000 Kubernetes nodes and 100,000 pods
     AgentScale,
     /// Jobs per second in three API servers, compared with a plain client
@@ -108,6 +111,7 @@ fn main() -> ExitCode {
         Name::Plan => plan::run(args.quick),
         Name::Decide => decide::run(args.quick),
         Name::Quality => quality::run(args.quick, args.save),
+        Name::Landing => landing::run(args.quick),
         Name::AgentScale => agent_scale::run(args.quick),
         Name::Dispatch => dispatch::run(args.quick),
         Name::StartLatency => start_latency::run(args.quick),

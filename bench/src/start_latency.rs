@@ -22,6 +22,7 @@ use tokio::sync::mpsc;
 use crate::clients::tidewater::Submitter;
 use crate::federation::Federation;
 use crate::jobs::without_owner;
+use crate::landing::gates;
 use crate::result::{Figures, load_average, quantile, round, table};
 
 const NAMESPACE: &str = "bench";
@@ -57,7 +58,9 @@ pub fn run(quick: bool) -> Result<Figures> {
     figures.insert("added_p50_ms".into(), json!(round(through - alone)));
     figures.insert("pairs".into(), json!(pairs));
     figures.insert("load_before".into(), json!(round(load_before)));
-    Ok(Figures { table: shown, json: figures })
+    let mut figures = Figures { table: shown, json: figures };
+    runtime.block_on(gates::add_latency(&mut figures, &program, folder.path(), quick))?;
+    Ok(figures)
 }
 
 async fn measure(program: &Path, folder: &Path, pairs: usize) -> Result<(Vec<f64>, Vec<f64>)> {

@@ -1,4 +1,4 @@
-//! Failures of attempts that are due to one node.
+//! Failures of attempts that are due to particular nodes.
 //!
 //! An incident is the beginning of a failure's message, and no field of its own. So it passes through the records and
 //! coordinators of releases that don't know it, and they show it as an ordinary failure of the infrastructure.
@@ -64,6 +64,8 @@ impl NodeIncident {
 
 /// Begins the message of a [`Refusal`]. Must not change, because several releases read it.
 const REFUSED: &str = "the scheduler refused ";
+/// The most nodes that the message of a [`Refusal`] names. Avoiding any one of them changes the placement.
+const MAX_NAMED_NODES: usize = 32;
 
 /// The planned nodes on which the cluster's scheduler did not accept members.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
@@ -75,9 +77,17 @@ pub struct Refusal {
 impl Refusal {
     /// Returns the final state of an attempt that was withdrawn for this. `details` quotes the scheduler.
     pub fn failure(&self, details: &str) -> AttemptState {
-        let nodes: Vec<&str> = self.nodes.iter().map(NodeName::as_str).collect();
+        let nodes: Vec<&str> = self.nodes.iter().take(MAX_NAMED_NODES).map(NodeName::as_str).collect();
         let message = format!("{REFUSED}{}: {details}", nodes.join(", "));
         AttemptState::Failed { class: FailureClass::Capacity, message, exit_code: None }
+    }
+
+    /// Returns the refusal and the details of a [`Self::failure`] that names a node, or `None` for any other state.
+    pub fn of(state: &AttemptState) -> Option<(Self, &str)> {
+        let AttemptState::Failed { class: FailureClass::Capacity, message, .. } = state else { return None };
+        let (names, details) = message.strip_prefix(REFUSED)?.split_once(": ")?;
+        let nodes = names.split(", ").take(MAX_NAMED_NODES).map(|name| NodeName::new(name).ok());
+        Some((Self { nodes: nodes.collect::<Option<_>>()? }, details))
     }
 }
 

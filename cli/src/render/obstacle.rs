@@ -62,7 +62,13 @@ pub fn sentence(obstacle: &Obstacle) -> String {
             let sku = sku.as_ref().map(|sku| format!(" on {sku}")).unwrap_or_default();
             let avoided = avoided.as_ref().map(|avoided| {
                 let until = age::until(avoided.until);
-                let nodes = if avoided.is_quarantine { "quarantined nodes" } else { "nodes where it failed recently" };
+                let nodes = if avoided.is_quarantine {
+                    "quarantined nodes"
+                } else if avoided.is_refusal {
+                    "nodes that the scheduler refused"
+                } else {
+                    "nodes where it failed recently"
+                };
                 format!("; {on_avoided} more on {nodes}, usable again {until}")
             });
             let (on_own_node, in_zones) = (on_own_node(*spread), in_zones(zones));

@@ -25,6 +25,7 @@
 //! | 7 | 0.3.0 | launchers, volumes and pod templates of workloads |
 //! | | | retries stay with their volume claims; scores count zones |
 //! | | | failures name their node; quarantines of nodes; spot notices don't count as failures |
+//! | | | a refusal by a cluster's scheduler makes the workload avoid nodes instead of the cluster |
 //! | | | tokens are recorded with their creators, and always count against these; retention |
 
 use std::fmt;

@@ -117,7 +117,8 @@ impl TenantQuarantines {
             let Scope::Tenants(tenants) = node.scope else { continue };
             let failures = u32::try_from(node.suspect.failures.len()).unwrap_or(u32::MAX);
             let until = node.quarantine.until;
-            let avoided = Avoided { until, attempt: AttemptNumber(0), failures, is_quarantine: true };
+            let avoided =
+                Avoided { until, attempt: AttemptNumber(0), failures, is_quarantine: true, is_refusal: false };
             for tenant in tenants {
                 let id = TenantId(all.len());
                 let (_, places) = all.entry(tenant.clone()).or_insert_with(|| (id, AvoidedPlaces::default()));
@@ -136,7 +137,11 @@ impl TenantQuarantines {
         for (cluster, nodes) in &places.nodes {
             let avoided = avoids.nodes.entry(cluster.clone()).or_default();
             for (node, quarantine) in nodes {
-                avoided.entry(node.clone()).and_modify(|own| *own = (*own).max(*quarantine)).or_insert(*quarantine);
+                let own = avoided.entry(node.clone()).or_insert(*quarantine);
+                // A quarantine allows exceptions, so it must not hide a refusal.
+                if !own.is_refusal {
+                    *own = (*own).max(*quarantine);
+                }
             }
         }
         Some(*id)

@@ -50,7 +50,13 @@ fn decision() -> Decision {
         held_by_foreign: 2,
         held_by_attempts: 3,
         on_avoided: 1,
-        avoided: Some(Avoided { until: UnixMs(60_000), attempt: AttemptNumber(2), failures: 1, is_quarantine: false }),
+        avoided: Some(Avoided {
+            until: UnixMs(60_000),
+            attempt: AttemptNumber(2),
+            failures: 1,
+            is_quarantine: false,
+            is_refusal: false,
+        }),
     };
     let copies = Copies { clusters: vec![cluster("eu-1")], regions: vec![Region::new("us-east").unwrap()], more: 2 };
     let no_copy = Obstacle::NoCopy { data: imagenet(), size: DataSize(2 << 20), copies };

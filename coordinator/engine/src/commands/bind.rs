@@ -135,8 +135,13 @@ fn check_data(state: &State, workload: &Workload, chosen: &Cluster) -> Result<()
 }
 
 /// Checks that the workload has not failed there recently. The planner may make an exception
-/// (`despite`) if the workload could run nowhere else.
+/// (`despite`) if the workload could run nowhere else, but not for a node that the scheduler refused.
 fn check_avoids(workload: &Workload, binding: &Binding, now: UnixMs) -> Result<(), String> {
+    if let Some(refusals) = workload.refusals_at(now)
+        && let Some(node) = refusals.first_in(&binding.cluster, &binding.placement)
+    {
+        return Err(format!("node {node} of {}: {}", binding.cluster, refusals.avoided()));
+    }
     if binding.decision.despite.is_some() {
         return Ok(());
     }

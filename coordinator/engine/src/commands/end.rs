@@ -9,16 +9,20 @@
 //! crashes its node after an hour seems to make progress, so there is also a limit on all free retries.
 //!
 //! A preempted workload returns to its position in the queue at once. So does one whose node announced its shutdown:
-//! no program can cause that, so it counts against no limit.
+//! no program can cause that, so it counts against no limit. Nor does a refusal by the cluster's scheduler, which has
+//! its own delays (`state::refusals`).
+
+use std::sync::Arc;
 
 use protocol::control::AttemptState;
 use protocol::errors::FailureClass;
 use protocol::ids::UnixMs;
+use protocol::incident::Refusal;
 
 use crate::level::Level;
 use crate::lifecycle::LifecycleEvent;
 use crate::state::attained_service::attained_by;
-use crate::state::{Attempt, MAX_FREE_RETRIES, PROGRESS_MS, TimelineEvent, Workload};
+use crate::state::{Attempt, MAX_FREE_RETRIES, PROGRESS_MS, TimelineEvent, Workload, doubled};
 
 /// The longest delay after a failure of the workload itself, in ms.
 const MAX_USER_BACKOFF_MS: u64 = 3_600_000;
@@ -40,6 +44,9 @@ pub(crate) fn end_attempt(workload: &mut Workload, state: &AttemptState, level: 
     attempt.ended_at = Some(now);
     let number = attempt.number;
     workload.served = workload.served.saturating_add(attained_by(attempt, now));
+    if made_progress(attempt) {
+        workload.refusals = None;
+    }
     let reported = TimelineEvent::Reported { attempt: number, state: state.clone() };
     // An acknowledged cancellation is final, even if the attempt succeeded before the stop command
     // reached it.
@@ -61,6 +68,11 @@ pub(crate) fn end_attempt(workload: &mut Workload, state: &AttemptState, level: 
     }
     if workload.attempts.last().is_some_and(Attempt::had_notice) {
         return requeue(workload, reported, FailureClass::Infrastructure, now, now);
+    }
+    if level >= Level(7)
+        && let Some(not_before) = record_refusal(workload, state, now)
+    {
+        return requeue(workload, reported, FailureClass::Capacity, not_before, now);
     }
     let class = match state {
         AttemptState::Succeeded => return workload.enter(LifecycleEvent::Succeeded, reported, now),
@@ -96,6 +108,14 @@ pub(crate) fn end_attempt(workload: &mut Workload, state: &AttemptState, level: 
     requeue(workload, reported, class, UnixMs(now.0.saturating_add(wait)), now);
 }
 
+/// If the last attempt ended with a refusal, records that and returns the earliest time for the next one.
+fn record_refusal(workload: &mut Workload, state: &AttemptState, now: UnixMs) -> Option<UnixMs> {
+    let (refusal, message) = Refusal::of(state)?;
+    let attempt = workload.attempts.last_mut()?;
+    attempt.was_refused = true;
+    Some(Arc::make_mut(workload.refusals.get_or_insert_default()).add(attempt, refusal, message, now))
+}
+
 fn attempt_was_preempted(workload: &Workload) -> bool {
     workload.attempts.last().is_some_and(Attempt::is_preempted)
 }
@@ -105,12 +125,6 @@ fn requeue(workload: &mut Workload, reported: TimelineEvent, class: FailureClass
     workload.not_before = Some(not_before);
     workload.enter(LifecycleEvent::Retry, reported, now);
     workload.remember(TimelineEvent::Retried { attempt, class, not_before }, now);
-}
-
-/// Returns `first`, doubled for each failure after the first, but at most `max`.
-fn doubled(first: u64, failures: u32, max: u64) -> u64 {
-    let doublings = failures.saturating_sub(1).min(63);
-    first.saturating_mul(1 << doublings).min(max)
 }
 
 /// Returns how many attempts in a row, up to the last one, ended without progress and without a
@@ -133,7 +147,7 @@ fn recent_free_failures(attempts: &[Attempt]) -> impl Iterator<Item = &Attempt> 
         Some(AttemptState::Stopped) => !made_progress(a),
         _ => false,
     };
-    attempts.iter().rev().filter(|a| !a.had_notice() || made_progress(a)).take_while(free)
+    attempts.iter().rev().filter(|a| !(a.had_notice() || a.was_refused) || made_progress(a)).take_while(free)
 }
 
 fn made_progress(attempt: &Attempt) -> bool {

@@ -84,6 +84,7 @@ impl CommandContext<'_> {
             metadata: self.metadata.clone(),
             edits: 0,
             claim_cluster: None,
+            refusals: None,
         };
         workload.remember(TimelineEvent::Submitted, self.now);
         self.add(workload);

@@ -6,6 +6,8 @@
 //! else, even once all attempts have ended, avoids nothing: it takes the nodes where it failed
 //! least often first. In a cluster with one node it is retried on that node, and with three nodes a
 //! gang of two tries every pair. It never waits longer than a place is avoided.
+//!
+//! Nodes that a scheduler refused stay avoided even then: another try would only start a part of the gang again.
 
 use protocol::ids::ClusterName;
 use protocol::workload::{Framework, GroupNeed};
@@ -59,10 +61,14 @@ impl TargetCluster<'_> {
         }
     }
 
-    /// Allows the avoided nodes after all, but as the last ones.
+    /// Allows the avoided nodes after all, but as the last ones. Refused nodes stay avoided.
     pub(crate) fn avoid_less(&mut self) {
         self.marks.cluster = None;
         for MarkedNode { row, before, avoided } in std::mem::take(&mut self.marks.nodes) {
+            if avoided.is_refusal {
+                self.marks.nodes.push(MarkedNode { row, before, avoided });
+                continue;
+            }
             self.healthy().reserve_for(row, None);
             match before {
                 Some(reservation) => self.free_capacity.reserve_for(row, Some(reservation)),

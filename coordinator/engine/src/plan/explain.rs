@@ -56,6 +56,7 @@ pub fn explain_workload(
             awaited_victims(state, workload, now),
             time_left(workload, now),
             restarted(workload),
+            workload.explain_refusals(now),
             size(workload, now),
             backfilled(state, workload),
             blocks_drain(state, workload),

@@ -41,8 +41,8 @@ impl<'a> SchedulingPass<'a> {
         result
     }
 
-    /// Marks the places where a workload failed recently. Returns false if it could run nowhere
-    /// else: then it takes those places last instead of avoiding them.
+    /// Marks the places where a workload failed recently. If it could run nowhere else, it takes them last instead
+    /// of avoiding them, except for refused nodes. Returns true if any place stays avoided.
     fn mark_avoided(&mut self, request: &PlacementRequest<'a>) -> bool {
         let targets = &mut self.placer.targets;
         targets.values_mut().for_each(|target| target.avoid(&request.avoids));
@@ -51,7 +51,7 @@ impl<'a> SchedulingPass<'a> {
         if !fits {
             targets.values_mut().for_each(TargetCluster::avoid_less);
         }
-        fits
+        fits || request.workload.refusals_at(self.context.now).is_some()
     }
 
     /// Places a workload on nodes that are not marked. `must_avoid` tells whether any are.

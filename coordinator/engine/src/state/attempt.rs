@@ -73,6 +73,10 @@ pub struct Attempt {
     #[serde(skip)]
     #[n(17, default, level = 7)]
     pub incident: Option<Box<NodeIncident>>,
+    /// True if it was withdrawn because the cluster's scheduler refused a member.
+    #[serde(skip)]
+    #[n(18, default, level = 7)]
+    pub was_refused: bool,
 }
 
 impl Attempt {
@@ -105,6 +109,7 @@ impl Attempt {
             max_grace_period: None,
             stopping: None,
             incident: None,
+            was_refused: false,
         }
     }
 

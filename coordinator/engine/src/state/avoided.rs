@@ -7,6 +7,8 @@
 //! The first failure in a place may be chance, so it counts for a minute. Each further failure in a
 //! row doubles that. An attempt that ended there in any other way, or that got its capacity, clears
 //! the place. After [`MAX_AVOID_MS`] without a failure it is never avoided any more.
+//!
+//! Nodes that a scheduler refused are included, but follow the rules of `refusals`.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +29,7 @@ pub const MAX_AVOID_MS: u64 = 3_600_000;
 pub struct AvoidedPlaces {
     /// Clusters that had no capacity for it after all, or lacked an object that it uses.
     pub clusters: BTreeMap<ClusterName, Avoided>,
-    /// Nodes of attempts that ended by an infrastructure failure, by cluster.
+    /// Nodes of attempts that ended by an infrastructure failure, and nodes that a scheduler refused, by cluster.
     pub nodes: BTreeMap<ClusterName, BTreeMap<NodeName, Avoided>>,
 }
 
@@ -65,11 +67,10 @@ impl AvoidedPlaces {
 }
 
 impl Workload {
-    /// Returns the places that it avoids at this time. All of them are places of its recorded
-    /// attempts.
+    /// Returns the places that it avoids at this time.
     pub fn avoids(&self, now: UnixMs) -> AvoidedPlaces {
         let mut avoids = AvoidedPlaces::default();
-        for (attempt, ended) in self.attempts.iter().filter_map(|a| Some((a, a.ended_at?))) {
+        for (attempt, ended) in self.attempts.iter().filter(|a| !a.was_refused).filter_map(|a| Some((a, a.ended_at?))) {
             let class = failure_class(attempt);
             let names = attempt.placement.iter().flat_map(|group| &group.nodes).map(|share| &share.node);
             if class == Some(FailureClass::Capacity) || attempt.lacked_object {
@@ -91,6 +92,12 @@ impl Workload {
                 }
             }
         }
+        if let Some(refusals) = self.refusals_at(now) {
+            for (cluster, refused) in &refusals.nodes {
+                let nodes = avoids.nodes.entry(cluster.clone()).or_default();
+                nodes.extend(refused.iter().map(|node| (node.clone(), refusals.avoided())));
+            }
+        }
         avoids.clusters.retain(|_, avoided| avoided.until > now);
         avoids.nodes.values_mut().for_each(|nodes| nodes.retain(|_, avoided| avoided.until > now));
         avoids.nodes.retain(|_, nodes| !nodes.is_empty());
@@ -99,7 +106,8 @@ impl Workload {
 }
 
 /// A place without failures.
-const NO_FAILURES: Avoided = Avoided { until: UnixMs(0), attempt: AttemptNumber(0), failures: 0, is_quarantine: false };
+const NO_FAILURES: Avoided =
+    Avoided { until: UnixMs(0), attempt: AttemptNumber(0), failures: 0, is_quarantine: false, is_refusal: false };
 
 /// Records one more failure in a place.
 fn record_failure(avoided: &mut Avoided, attempt: &Attempt, ended: UnixMs) {
@@ -107,8 +115,13 @@ fn record_failure(avoided: &mut Avoided, attempt: &Attempt, ended: UnixMs) {
     let doublings = if attempt.lacked_object { 63 } else { avoided.failures.min(63) };
     let ms = AVOID_MS.saturating_mul(1 << doublings).min(MAX_AVOID_MS);
     let failures = avoided.failures.saturating_add(1);
-    *avoided =
-        Avoided { until: UnixMs(ended.0.saturating_add(ms)), attempt: attempt.number, failures, is_quarantine: false };
+    *avoided = Avoided { until: UnixMs(ended.0.saturating_add(ms)), attempt: attempt.number, failures, ..NO_FAILURES };
+}
+
+/// Returns `first`, doubled for each failure after the first, but at most `max`.
+pub(crate) fn doubled(first: u64, failures: u32, max: u64) -> u64 {
+    let doublings = failures.saturating_sub(1).min(63);
+    first.saturating_mul(1 << doublings).min(max)
 }
 
 /// Returns the class of the failure that ended an attempt. If it was told to stop, the way in which

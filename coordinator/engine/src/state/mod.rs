@@ -28,6 +28,7 @@ pub mod pools;
 mod prefetch;
 mod queue_entry;
 pub(crate) mod recently_ended;
+mod refusals;
 mod restored;
 mod stopping;
 mod suspects;
@@ -54,6 +55,7 @@ use pools::Pools;
 
 pub use archive::{Archive, Archived, ArchivedWorkload, KEPT_ENDED};
 pub use attempt::{Attempt, MAX_FREE_RETRIES, PROGRESS_MS};
+pub(crate) use avoided::doubled;
 pub use avoided::{AVOID_MS, AvoidedPlaces, MAX_AVOID_MS};
 pub use contents::Contents;
 pub use cordon::{Cordon, Drain, DrainEffect, Removal};
@@ -70,6 +72,7 @@ pub(crate) use prefetch::{PREFETCH_GROUP, prefetch};
 pub use protocol::api::reasons::{self, Avoided, UnmetDependency};
 pub use protocol::api::{InDoubtWorkload, RestoreStatus, UnknownAttempt};
 pub(crate) use queue_entry::{EquivalenceClass, QueueEntry};
+pub use refusals::{MAX_REFUSED_NODES, Refusals};
 pub use restored::{Restored, SKIPPED_ENTRIES, Stray};
 pub use stopping::Stopping;
 pub use suspects::{

@@ -98,6 +98,10 @@ pub struct Workload {
     #[serde(skip)]
     #[n(30, default, level = 7)]
     pub claim_cluster: Option<ClusterName>,
+    /// The nodes on which a scheduler refused its members.
+    #[serde(skip)]
+    #[n(31, default, level = 7)]
+    pub refusals: Option<Arc<super::Refusals>>,
 }
 
 impl Workload {

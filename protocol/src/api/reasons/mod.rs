@@ -291,6 +291,11 @@ pub struct Avoided {
     #[n(3, default, level = 7)]
     #[serde(default, rename = "quarantined", skip_serializing_if = "std::ops::Not::not")]
     pub is_quarantine: bool,
+    /// True if the cluster's scheduler refused members there. The node is avoided even if the workload fits nowhere
+    /// else. `attempt` and `failures` then refer to its refusals on any node.
+    #[n(4, default, level = 7)]
+    #[serde(default, rename = "refused", skip_serializing_if = "std::ops::Not::not")]
+    pub is_refusal: bool,
 }
 
 /// Nodes that a group may not use because of a taint, or of another filter of Kubernetes' scheduler.

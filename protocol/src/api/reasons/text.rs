@@ -194,8 +194,9 @@ impl fmt::Display for Copies {
 
 impl fmt::Display for Avoided {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { until, attempt, failures, is_quarantine } = self;
+        let Self { until, attempt, failures, is_quarantine, is_refusal } = self;
         match failures {
+            _ if *is_refusal => write!(f, "the scheduler refused members there; avoided until {}", until.date()),
             _ if *is_quarantine => write!(f, "{failures} workloads failed there; quarantined until {}", until.date()),
             1 => write!(f, "attempt {attempt} failed there; avoided until {}", until.date()),
             _ => write!(

@@ -272,6 +272,15 @@ pub struct Resized {
     pub missing: Vec<GroupPlacement>,
 }
 
+/// The nodes on which the members of a group really are.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
+pub struct GroupNodes {
+    /// The group.
+    pub group: GroupName,
+    /// Its members, by node.
+    pub nodes: Vec<NodeShare>,
+}
+
 /// An agent's report on one attempt.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
 #[serde(rename_all = "camelCase")]
@@ -286,6 +295,11 @@ pub struct AttemptReport {
     pub resized: Option<Resized>,
     /// The time of the change, by the agent's clock.
     pub at: UnixMs,
+    /// The real nodes of its members after that resize, without missing and leaving ones. Empty unless the agent has
+    /// found a member on another node than was ordered.
+    #[n(5, default, level = 7)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub landed: Vec<GroupNodes>,
 }
 
 /// A message from an agent to a coordinator replica.

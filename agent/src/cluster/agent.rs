@@ -179,7 +179,7 @@ impl Agent {
                 (state, Some(order))
             }
         };
-        let report = AttemptReport { attempt, revision: unix.0, state, resized: None, at: unix };
+        let report = AttemptReport { attempt, revision: unix.0, state, resized: None, landed: vec![], at: unix };
         self.insert_record(report, None, stop, out)
     }
 
@@ -394,7 +394,12 @@ impl Agent {
         out: &mut Vec<Output>,
     ) -> Result<(), JournalError> {
         let revision = self.records.get(&attempt).map_or(0, |r| r.progress.report.revision) + 1;
-        self.insert_record(AttemptReport { attempt, revision, state, resized: None, at: unix }, launched, stop, out)
+        self.insert_record(
+            AttemptReport { attempt, revision, state, resized: None, landed: vec![], at: unix },
+            launched,
+            stop,
+            out,
+        )
     }
 
     fn insert_record(

@@ -26,6 +26,7 @@
 //! | | | retries stay with their volume claims; scores count zones |
 //! | | | failures name their node; quarantines of nodes; spot notices don't count as failures |
 //! | | | a refusal by a cluster's scheduler makes the workload avoid nodes instead of the cluster |
+//! | | | placements follow the real nodes of members |
 //! | | | tokens are recorded with their creators, and always count against these; retention |
 
 use std::fmt;

@@ -16,6 +16,7 @@ mod golden_bytes;
 mod histories;
 mod hostile;
 mod idle;
+mod landing;
 mod late_frames;
 mod levels;
 mod lifecycle;

@@ -2,7 +2,8 @@
 //!
 //! A join must name all attempts of the cluster, because the others count as gone. But their texts
 //! can be much longer than everything else: after an outage of an API server, thousands of attempts
-//! fail with a long message each. So only the texts are shortened.
+//! fail with a long message each. So the texts are shortened. The real nodes of members may take half of the room that
+//! is left for both. Reports beyond that lose them, and their attempts keep the nodes that are known.
 
 use protocol::control::{AttemptReport, AttemptState};
 
@@ -33,9 +34,26 @@ fn size_without_text(report: &AttemptReport) -> usize {
     REPORT_BYTES + lists.sum::<usize>()
 }
 
+/// Drops the real nodes of the reports for which `limit` bytes are not enough. Returns the size of the others.
+fn limit_landed(reports: &mut [AttemptReport], limit: usize) -> usize {
+    let mut total = 0;
+    for report in reports {
+        let groups = report.landed.iter().map(|group| group.group.as_str());
+        let nodes = report.landed.iter().flat_map(|group| &group.nodes).map(|share| share.node.as_str());
+        let size: usize = groups.chain(nodes).map(|name| name.len() + 16).sum();
+        if total + size <= limit {
+            total += size;
+        } else {
+            report.landed.clear();
+        }
+    }
+    total
+}
+
 /// Shortens the texts of reports if all of them together are too long for one command.
 pub(super) fn shortened(mut reports: Vec<AttemptReport>) -> Vec<AttemptReport> {
     let free = REPORTS_BYTES.saturating_sub(reports.iter().map(size_without_text).sum());
+    let free = free - limit_landed(&mut reports, free / 2);
     let lengths: Vec<usize> = reports.iter_mut().filter_map(|report| text(report).map(|text| text.len())).collect();
     let total: usize = lengths.iter().sum();
     if total <= free {
@@ -56,4 +74,30 @@ pub(super) fn shortened(mut reports: Vec<AttemptReport>) -> Vec<AttemptReport> {
         }
     }
     reports
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use protocol::control::{GroupNodes, NodeShare};
+    use protocol::ids::{AttemptId, AttemptNumber, Uid, UnixMs};
+
+    use super::*;
+
+    #[test]
+    fn real_nodes_never_overflow_a_join() {
+        let share = NodeShare { node: "n".repeat(50).parse().unwrap(), members: 1 };
+        let report = AttemptReport {
+            attempt: AttemptId { workload: Uid(1), number: AttemptNumber(1) },
+            revision: 1,
+            state: AttemptState::Running,
+            resized: None,
+            at: UnixMs(0),
+            landed: vec![GroupNodes { group: "w".parse().unwrap(), nodes: vec![share; 100] }],
+        };
+        let count = MAX_PROPOSAL_BYTES / 5_000;
+        let reports = shortened(vec![report; count]);
+        assert_eq!(reports.len(), count);
+        assert!((1..count / 2).contains(&reports.iter().filter(|report| !report.landed.is_empty()).count()));
+    }
 }

@@ -246,6 +246,7 @@ impl Sessions {
                 if !self.open_reports.open(&session.cluster, &report) {
                     return vec![];
                 }
+                let report = state.storable_report(report);
                 vec![SessionAction::Propose(Command::Report { cluster: session.cluster.clone(), report })]
             }
             AgentMessage::Setup(setup) => {
@@ -265,7 +266,9 @@ impl Sessions {
             info: hello.info_at(state.level),
             incarnation: hello.incarnation,
             last_command: hello.last_command,
-            attempts: join::shortened(hello.attempts.clone()),
+            attempts: join::shortened(
+                hello.attempts.iter().map(|report| state.storable_report(report.clone())).collect(),
+            ),
         }))
     }
 

@@ -67,6 +67,7 @@ mod tests {
             revision: 1,
             state: AttemptState::Running,
             resized: None,
+            landed: vec![],
             at: UnixMs(0),
         };
         let mut open = OpenReports::default();

@@ -43,7 +43,14 @@ fn attempt() -> AttemptId {
 }
 
 fn report(revision: u64) -> AttemptReport {
-    AttemptReport { attempt: attempt(), revision, state: AttemptState::Running, resized: None, at: UnixMs(0) }
+    AttemptReport {
+        attempt: attempt(),
+        revision,
+        state: AttemptState::Running,
+        resized: None,
+        landed: vec![],
+        at: UnixMs(0),
+    }
 }
 
 fn stop(number: u64) -> Effect {

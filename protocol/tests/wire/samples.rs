@@ -230,7 +230,14 @@ pub fn capacity_frames() -> Vec<(&'static str, CapacityFrame)> {
 }
 
 fn report(state: AttemptState) -> AttemptReport {
-    AttemptReport { attempt: attempt(), revision: 3, state, resized: None, at: UnixMs(1_700_000_000_123) }
+    AttemptReport {
+        attempt: attempt(),
+        revision: 3,
+        state,
+        resized: None,
+        landed: vec![],
+        at: UnixMs(1_700_000_000_123),
+    }
 }
 
 pub fn agent_messages() -> Vec<(&'static str, AgentMessage)> {

@@ -286,7 +286,14 @@ impl Journal {
         for KnownAttempt { attempt, launch, outline } in attempts {
             let newest = |l: &KnownLaunch| l.sized.as_ref().map_or(l.number, |sized| sized.number.max(l.number));
             contents.included = contents.included.max(launch.as_ref().map_or(outline.number, newest));
-            let report = AttemptReport { attempt, revision, state: AttemptState::Accepted, resized: None, at: unix };
+            let report = AttemptReport {
+                attempt,
+                revision,
+                state: AttemptState::Accepted,
+                resized: None,
+                landed: vec![],
+                at: unix,
+            };
             let progress = Progress { report, acked: 0, stop: None };
             let launched = launch.map(Launched::from).map(Box::new);
             let (size, unread_fence) = (ChangeRecording::Found, outline.fence);

@@ -158,7 +158,7 @@ impl Core {
             })
             .await
             .unwrap();
-        let report = AttemptReport { attempt, revision, state, resized: None, at: now() };
+        let report = AttemptReport { attempt, revision, state, resized: None, landed: vec![], at: now() };
         self.handle.propose(Command::Report { cluster, report }).await.unwrap();
     }
 }

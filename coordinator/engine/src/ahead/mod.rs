@@ -250,6 +250,7 @@ impl Projection {
             revision,
             state,
             resized: None,
+            landed: vec![],
             at: self.now,
         };
         let cluster = attempt.cluster.clone();
@@ -278,6 +279,7 @@ impl Projection {
             revision: attempt.revision + 1,
             state: attempt.reported.clone().unwrap_or(AttemptState::Running),
             resized: attempt.resize.as_ref().map(|r| Resized { number: r.number, settled: true, missing: vec![] }),
+            landed: vec![],
             at: self.now,
         };
         let _outcome = self.apply(Command::Report { cluster: attempt.cluster.clone(), report });

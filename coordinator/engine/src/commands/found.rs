@@ -119,7 +119,7 @@ impl CommandContext<'_> {
             if workload.phase != Phase::Queued {
                 return;
             }
-            // Reports do not contain the nodes of an attempt.
+            // Reports do not contain the placement of an attempt.
             let (placement, decision) = (vec![], Decision::default().into());
             workload.begin(Attempt::begun(number, cluster.clone(), (incarnation, launch), placement, decision, now));
             workload.enter(

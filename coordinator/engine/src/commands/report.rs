@@ -85,6 +85,10 @@ impl CommandContext<'_> {
     /// Applies a report on a live attempt, unless a newer one was applied before. Returns the later
     /// of their revisions.
     pub(super) fn apply_report(&mut self, key: &WorkloadKey, report: &AttemptReport) -> u64 {
+        let has_landed = !report.landed.is_empty() && self.state.level >= Level(7);
+        if has_landed {
+            self.apply_landing(key, report);
+        }
         let Some(workload) = self.state.workload(key) else { return report.revision };
         let Some(attempt) = workload.live_attempt() else { return report.revision };
         if report.revision <= attempt.revision {
@@ -132,6 +136,9 @@ impl CommandContext<'_> {
                     return;
                 }
             }
+            if known && has_landed && w.phase != Phase::Unknown {
+                return;
+            }
             let what = TimelineEvent::Reported { attempt: report.attempt.number, state: report.state.clone() };
             match lifecycle_event(&report.state) {
                 Some(event) if !(other_incarnation && w.phase == Phase::Unknown) => w.enter(event, what, now),
@@ -143,6 +150,14 @@ impl CommandContext<'_> {
             false => self.change_progress(key, change),
         }
         report.revision
+    }
+
+    /// Moves the members of a live attempt to the nodes that its agent reports.
+    fn apply_landing(&mut self, key: &WorkloadKey, report: &AttemptReport) {
+        let live = self.state.workload(key).and_then(|workload| workload.live_attempt());
+        if let Some(placement) = live.and_then(|attempt| attempt.landed_placement(report)) {
+            self.change(key, |workload, now| workload.land(placement, now));
+        }
     }
 
     /// Returns true if a workload whose cluster lacks an object should go to one that it has not tried. If it

@@ -26,7 +26,7 @@ pub struct Attempt {
     pub number: AttemptNumber,
     /// The cluster.
     pub cluster: ClusterName,
-    /// Its members and their nodes, as last ordered.
+    /// Its members as last ordered, on the planned nodes unless its agent has reported others.
     pub placement: Vec<GroupPlacement>,
     /// Why it was placed there.
     pub decision: Arc<Decision>,

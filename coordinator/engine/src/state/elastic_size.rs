@@ -157,6 +157,16 @@ impl Attempt {
         self.resize = Some(Resize { number, at: now, settled: false, gone_at, missing: vec![], leaving });
     }
 
+    /// Replaces its placement by one with the same members on other nodes. Which command had added the moved members
+    /// is unknown, so they count as in flight for as long as any member does.
+    pub(super) fn move_members(&mut self, placement: Vec<GroupPlacement>) {
+        self.remove_from_arrivals(&beyond(&self.placement, &placement));
+        if let Some(last) = self.arrivals.last_mut() {
+            add(&mut last.placement, &beyond(&placement, &self.placement));
+        }
+        self.placement = placement;
+    }
+
     /// Drops arrivals beyond the number that is kept.
     fn drop_old_arrivals(&mut self) {
         let extra = self.arrivals.len().saturating_sub(KEPT_ARRIVALS);

@@ -19,6 +19,7 @@ mod dependencies;
 mod durations;
 mod elastic_size;
 mod indices;
+mod landing;
 mod listing;
 mod live_indices;
 mod metadata;

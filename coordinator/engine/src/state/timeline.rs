@@ -1,6 +1,6 @@
 //! The history of a workload. Text is made where a person reads it (`reasons`).
 
-use protocol::control::AttemptState;
+use protocol::control::{AttemptState, NodeShare};
 use protocol::errors::FailureClass;
 use protocol::ids::{AttemptNumber, ClusterName, PoolName, UnixMs, WorkloadKey};
 use protocol::pool::Resource;
@@ -160,6 +160,16 @@ pub enum TimelineEvent {
     /// A person let it continue, though it may have run since that backup.
     #[n(42)]
     Resumed,
+    /// Members are on other nodes than were planned.
+    #[n(43, level = 7)]
+    OffPlan {
+        /// The attempt.
+        attempt: AttemptNumber,
+        /// The first nodes of the plan, with their members.
+        planned: Vec<NodeShare>,
+        /// How many more nodes the plan had.
+        other_nodes: u32,
+    },
 }
 
 /// Why a workload may be preempted for another one.

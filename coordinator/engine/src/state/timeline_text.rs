@@ -61,6 +61,12 @@ impl fmt::Display for TimelineEvent {
             TimelineEvent::Found { attempt, cluster } => {
                 write!(f, "attempt {attempt} was found in {cluster}: it started after the restored backup was made")
             }
+            TimelineEvent::OffPlan { attempt, planned, other_nodes } => {
+                let shares = planned.iter().map(|share| format!("{} on {}", share.members, share.node));
+                let others = (*other_nodes > 0).then(|| format!("the rest on {other_nodes} more"));
+                let plan: Vec<String> = shares.chain(others).collect();
+                write!(f, "members of attempt {attempt} landed on other nodes; the plan was {}", plan.join(", "))
+            }
             TimelineEvent::Resumed => f.write_str("resumed by a user, whatever ran since the backup"),
             TimelineEvent::Forgotten { attempt, reason } => {
                 write!(f, "attempt {attempt} was declared gone: {reason}")

@@ -152,7 +152,14 @@ fn token_refusals_have_distinct_reasons() {
     assert_eq!(denial_text(&state, "us-1", &ask(1, "vault")), elsewhere);
     let not_named = "workload vision/llama-ft requests no token for \"s3\" (spec.tokens)";
     assert_eq!(denial_text(&state, "eu-1", &ask(1, "s3")), not_named);
-    let report = AttemptReport { attempt: id, revision: 1, state: AttemptState::Succeeded, resized: None, at: NOW };
+    let report = AttemptReport {
+        attempt: id,
+        revision: 1,
+        state: AttemptState::Succeeded,
+        resized: None,
+        landed: vec![],
+        at: NOW,
+    };
     apply(&mut state, Command::Report { cluster: eu(), report });
     assert_eq!(denial_text(&state, "eu-1", &ask(1, "vault")), format!("attempt {id} has ended"));
 }

@@ -35,7 +35,7 @@ fn leader_reports_each_event_once() {
     let failed =
         AttemptState::Failed { class: FailureClass::User, message: "out of\nmemory".into(), exit_code: Some(1) };
     for (revision, state) in [(1, AttemptState::Running), (1, AttemptState::Running), (2, failed.clone())] {
-        let report = AttemptReport { attempt, revision, state, resized: None, at: UnixMs(0) };
+        let report = AttemptReport { attempt, revision, state, resized: None, landed: vec![], at: UnixMs(0) };
         three.handle(1, Input::Agent(SessionId(1), AgentMessage::Report(report)));
         three.settle();
     }

@@ -31,6 +31,7 @@ fn failures(count: u128, message: usize) -> Vec<AttemptReport> {
             exit_code: Some(i32::MIN),
         },
         resized: None,
+        landed: vec![],
         at: UnixMs(u64::MAX),
     };
     (0..count).map(failed).collect()

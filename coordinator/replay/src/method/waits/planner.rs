@@ -161,7 +161,8 @@ impl Run<'_> {
         if state.is_final() {
             self.release(&cluster, &placement);
         }
-        let report = AttemptReport { attempt: id, revision, state, resized: None, at: UnixMs(self.now) };
+        let report =
+            AttemptReport { attempt: id, revision, state, resized: None, landed: vec![], at: UnixMs(self.now) };
         self.apply(Command::Report { cluster, report })?;
         Ok(())
     }

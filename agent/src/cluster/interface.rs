@@ -76,6 +76,8 @@ pub struct NodePods {
     pub count: usize,
     /// The number of pods with an attempt label, by attempt.
     pub counts: BTreeMap<AttemptId, usize>,
+    /// The pods that are members of gangs.
+    pub members: super::MemberPods,
 }
 
 /// The name of a pod.

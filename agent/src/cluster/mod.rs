@@ -15,6 +15,7 @@ mod inbox;
 mod interface;
 mod journal;
 mod lease;
+mod member_pods;
 mod nodes;
 mod offer;
 mod reports;
@@ -32,6 +33,7 @@ pub use interface::{
     AgentConfig, ClusterNode, DeclaredNode, Input, KubernetesInput, NodePods, Output, PodGpus, PodName,
 };
 pub use journal::{ExternalState, Journal, JournalError, describe};
+pub use member_pods::{GroupPods, MemberPod, MemberPods};
 pub use nodes::{NodeInput, NodeSession};
 pub use offer::{ByClaims, ClaimDevice, Offer};
 pub(crate) use table::MAX_DEVICES;

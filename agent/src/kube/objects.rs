@@ -63,15 +63,19 @@ pub(super) struct Metadata<L = Labels> {
     pub namespace: Option<String>,
     pub uid: Option<String>,
     pub resource_version: Option<String>,
+    pub deletion_timestamp: Option<String>,
     pub labels: Option<L>,
 }
 
-/// The only label of a pod that matters.
+/// The labels of a pod that matter.
 #[derive(Debug, Default, Deserialize)]
 pub(super) struct Labels {
     /// Its attempt.
     #[serde(rename = "tidewater.dev/attempt")]
     pub attempt: Option<String>,
+    /// Its group, if it is a member of the attempt's gang.
+    #[serde(rename = "tidewater.dev/group")]
+    pub group: Option<String>,
 }
 
 /// All labels of a node: a fleet file's rules may name any of them.

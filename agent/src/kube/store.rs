@@ -10,7 +10,7 @@ use super::amounts::Takes;
 use super::dra::{ClaimObject, DeviceStore, SliceObject};
 use super::follow::{UpdateOf, WatchUpdate};
 use super::summary::PodSummary;
-use crate::cluster::{ClusterNode, KubernetesInput, NodePods, PodGpus, PodName};
+use crate::cluster::{ClusterNode, KubernetesInput, MemberPods, NodePods, PodGpus, PodName};
 
 /// The key of an object, as in [`super::follow`].
 type Key = Box<str>;
@@ -23,6 +23,7 @@ struct NodeUsage {
     others: Takes,
     /// The number of pods and their sum, by the attempt in their labels.
     attempts: BTreeMap<AttemptId, (usize, Takes)>,
+    members: MemberPods,
     /// Pods that the kubelet may report as having devices.
     with_devices: BTreeMap<PodName, (Option<AttemptId>, Takes)>,
     /// Pods with unreadable requests, and the reasons.
@@ -32,6 +33,9 @@ struct NodeUsage {
 impl NodeUsage {
     fn add(&mut self, key: &str, pod: &PodSummary) {
         self.pods += 1;
+        if let (Some(attempt), Some(member)) = (pod.attempt, &pod.member) {
+            self.members.add(attempt, member);
+        }
         if let Some(name) = &pod.name {
             let takes = pod.takes.clone().unwrap_or_default();
             self.with_devices.insert((**name).clone(), (pod.attempt, takes));
@@ -51,6 +55,9 @@ impl NodeUsage {
     /// saturates.
     fn remove(&mut self, key: &str, pod: &PodSummary) {
         self.pods -= 1;
+        if let (Some(attempt), Some(member)) = (pod.attempt, &pod.member) {
+            self.members.remove(attempt, member);
+        }
         if let Some(name) = &pod.name {
             self.with_devices.remove(name);
         }
@@ -85,6 +92,7 @@ impl NodeUsage {
             claimed: BTreeMap::new(),
             count: self.pods,
             counts,
+            members: self.members.clone(),
         }
     }
 }

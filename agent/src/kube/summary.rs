@@ -14,7 +14,7 @@ use super::follow::{Encoding, Followed, Selection};
 use super::notice;
 use super::objects::{NodeLabels, NodeObject, PodObject};
 use super::offer::{GpuFacts, NodeOffer};
-use crate::cluster::{ClusterNode, PodName};
+use crate::cluster::{ClusterNode, MemberPod, PodName};
 
 pub(super) const NODES: Selection<NodeObject> = Selection {
     name: "nodes",
@@ -201,6 +201,8 @@ pub(super) struct PodSummary {
     pub takes: Result<Takes, Box<str>>,
     /// The attempt in its labels.
     pub attempt: Option<AttemptId>,
+    /// `None` if it has no group label.
+    pub member: Option<MemberPod>,
     /// `None` if the kubelet can't report it as having devices.
     pub name: Option<Box<PodName>>,
 }
@@ -226,5 +228,7 @@ pub(super) fn pod(object: &PodObject) -> Option<PodSummary> {
         }
         _ => None,
     };
-    Some(PodSummary { node: NodeName::new(node).ok()?, takes, attempt, name })
+    let group = metadata.labels.as_ref().and_then(|l| l.group.as_deref()).and_then(|text| text.parse().ok());
+    let member = group.map(|group| MemberPod { group, is_terminating: metadata.deletion_timestamp.is_some() });
+    Some(PodSummary { node: NodeName::new(node).ok()?, takes, attempt, member, name })
 }

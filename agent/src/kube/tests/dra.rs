@@ -226,8 +226,13 @@ fn claimed_devices_are_counted_once() {
     cluster.put(&claim("odd", &["gpu-1"], Some("q")));
     assert_eq!(cluster.pods().others.gpu_milli, 3_000);
     // A claim's attempt is in its pod's labels or in its own.
-    let ours =
-        PodSummary { node: "n".parse().unwrap(), takes: Ok(Takes::default()), attempt: Some(attempt(1)), name: None };
+    let ours = PodSummary {
+        node: "n".parse().unwrap(),
+        takes: Ok(Takes::default()),
+        attempt: Some(attempt(1)),
+        member: None,
+        name: None,
+    };
     cluster.store.pods(WatchUpdate::Applied("uid-p".into(), ours));
     cluster.update();
     let mut labelled = claim("mine", &["gpu-2"], None);
@@ -303,8 +308,13 @@ fn device_plugin_takes_precedence_over_dra() {
     assert_eq!(cluster.pods().named[&name].gpus, 1, "also beside what its kubelet says of the plugin's");
     // A pod can have devices of both kinds.
     let takes = Takes { gpus: vec![("nvidia.com/gpu".into(), 1)], ..Takes::default() };
-    let both =
-        PodSummary { node: "n".parse().unwrap(), takes: Ok(takes), attempt: None, name: Some(Box::new(name.clone())) };
+    let both = PodSummary {
+        node: "n".parse().unwrap(),
+        takes: Ok(takes),
+        attempt: None,
+        member: None,
+        name: Some(Box::new(name.clone())),
+    };
     cluster.store.pods(WatchUpdate::Applied("uid-p".into(), both));
     cluster.update();
     assert_eq!((cluster.pods().others.gpus(), cluster.pods().named[&name].gpus), (2, 2));

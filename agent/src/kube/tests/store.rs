@@ -9,7 +9,7 @@ use super::super::amounts::Takes;
 use super::super::follow::WatchUpdate;
 use super::super::store::Store;
 use super::super::summary::PodSummary;
-use crate::cluster::{ClusterNode, KubernetesInput, NodePods, Offer, PodGpus, PodName};
+use crate::cluster::{ClusterNode, KubernetesInput, MemberPod, NodePods, Offer, PodGpus, PodName};
 
 fn name(n: u8) -> NodeName {
     NodeName::new(format!("n{n}")).unwrap()
@@ -41,7 +41,9 @@ fn pod(n: u8, cpu_milli: u64, attempt: Option<u8>) -> PodSummary {
     let gpus = [("nvidia.com/gpu", cpu_milli % 3), ("nvidia.com/mig-1g.10gb", cpu_milli % 4)];
     let gpus = gpus.into_iter().filter(|(_, units)| *units > 0).map(|(name, units)| (name.into(), units)).collect();
     let attempt = attempt.map(|a| AttemptId { workload: Uid(a.into()), number: AttemptNumber(1) });
-    PodSummary { node: name(n), takes: Ok(Takes { cpu_milli, memory_mib: 0, gpus }), attempt, name: None }
+    let member =
+        (cpu_milli % 5 < 4).then(|| MemberPod { group: "w".parse().unwrap(), is_terminating: cpu_milli % 5 == 1 });
+    PodSummary { node: name(n), takes: Ok(Takes { cpu_milli, memory_mib: 0, gpus }), attempt, member, name: None }
 }
 
 /// Returns the pod with a name, if it belongs to an attempt.
@@ -184,6 +186,9 @@ proptest! {
                         let gpus = PodGpus { attempt: pod.attempt, gpus: takes.gpus() as u16 };
                         sums.named.extend(pod.name.clone().map(|name| (*name, gpus)));
                         sums.count += 1;
+                        if let (Some(attempt), Some(member)) = (pod.attempt, &pod.member) {
+                            sums.members.add(attempt, member);
+                        }
                         pod.attempt.into_iter().for_each(|attempt| *sums.counts.entry(attempt).or_default() += 1);
                         match pod.attempt {
                             None => sums.others += takes,

@@ -212,6 +212,7 @@ impl Agent {
             // Only on ticks: a pass over all nodes for each node's frame would take quadratic time.
             Input::Tick => self.table.tick(now),
         }
+        self.follow_pods(unix, &mut out)?;
         self.carry_out_commands(now, unix, &mut out)?;
         self.request_leases(now, &mut out);
         if self.reports.due(now, self.config.resend_every_ms) || protocol::planted::takes("resend reports", 100) {

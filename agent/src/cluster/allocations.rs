@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::capacity::Sharing;
 use protocol::control::{GroupPlacement, LaunchOrder};
-use protocol::ids::{AttemptId, NodeName};
-use protocol::resources::{Gpus, packing_order};
+use protocol::ids::{AttemptId, GroupName, NodeName};
+use protocol::resources::{Gpus, Resources, packing_order};
 use protocol::sku::Sku;
 use protocol::workload::MAX_MEMBERS;
 
@@ -25,10 +25,25 @@ pub(crate) const WHOLE_MILLI: u16 = 1000;
 /// The resources of one attempt on one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Allocation {
-    pub members: usize,
-    pub cpu_milli: u64,
-    pub memory_mib: u64,
+    pub groups: BTreeMap<GroupName, GroupMembers>,
     pub devices: Vec<DeviceShare>,
+    /// The thousandths of each further device, for members that have moved here. The table chooses these devices.
+    pub unassigned: Vec<u16>,
+}
+
+impl Allocation {
+    /// Returns true if any of its members needs a GPU.
+    pub fn has_devices(&self) -> bool {
+        !self.devices.is_empty() || !self.unassigned.is_empty()
+    }
+}
+
+/// The members of one group on one node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct GroupMembers {
+    pub count: usize,
+    /// The planned resources of each.
+    pub each: Resources,
 }
 
 /// The allocated part of one device.
@@ -60,11 +75,17 @@ impl Allocations {
         for member in &assignment.members {
             let Some(placement) = order.placement.iter().find(|p| p.group == member.group) else { continue };
             let allocation = nodes.entry(member.node.clone()).or_default();
-            allocation.members += 1;
-            allocation.cpu_milli = allocation.cpu_milli.saturating_add(placement.each.cpu_milli);
-            allocation.memory_mib = allocation.memory_mib.saturating_add(placement.each.memory_mib);
+            allocation
+                .groups
+                .entry(member.group.clone())
+                .or_insert(GroupMembers { count: 0, each: placement.each })
+                .count += 1;
             let milli = share(placement.each.gpu_milli).unwrap_or(WHOLE_MILLI);
             allocation.devices.extend(member.devices.iter().map(|&device| DeviceShare { device, milli }));
+            if member.devices.is_empty() {
+                let devices = placement.each.gpu_milli.div_ceil(WHOLE_MILLI.into());
+                allocation.unassigned.extend((0..devices).map(|_| milli));
+            }
         }
         let names: Vec<NodeName> = nodes.keys().cloned().collect();
         for (node, allocation) in nodes {
@@ -91,6 +112,12 @@ impl Allocations {
     /// Returns true if the attempt has resources.
     pub fn has(&self, attempt: AttemptId) -> bool {
         self.by_attempt.contains_key(&attempt)
+    }
+
+    /// Returns the number of a group's members that hold resources on a node.
+    pub fn members(&self, node: &NodeName, attempt: AttemptId, group: &GroupName) -> usize {
+        let allocation = self.by_node.get(node).and_then(|on_node| on_node.get(&attempt));
+        allocation.and_then(|allocation| allocation.groups.get(group)).map_or(0, |members| members.count)
     }
 
     /// Returns the resources on a node, by attempt.

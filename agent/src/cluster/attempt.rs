@@ -18,9 +18,9 @@ pub struct MemberAssignment {
     pub group: GroupName,
     /// Its rank within the group, from 0.
     pub rank: u32,
-    /// Its node.
+    /// Its node: the planned one, until its pod is found on another.
     pub node: NodeName,
-    /// Its devices, by their NVML index on the node.
+    /// Its devices, by their NVML index on the node. Empty once it has left its planned node.
     pub devices: Vec<u16>,
 }
 

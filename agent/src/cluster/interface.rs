@@ -64,8 +64,7 @@ pub struct NodePods {
     /// The requests of pods without an attempt label. Here and below `gpu_milli` is 1000 for each
     /// unit of the node's offer.
     pub others: Resources,
-    /// The requests of pods with an attempt label, by attempt. If the journal records devices for
-    /// that attempt, the journal's record counts instead.
+    /// The requests of pods with an attempt label, by attempt.
     pub attempts: BTreeMap<AttemptId, Resources>,
     /// Pods that have an attempt label or request devices, by name.
     pub named: BTreeMap<PodName, PodGpus>,
@@ -74,8 +73,6 @@ pub struct NodePods {
     pub claimed: BTreeMap<Box<str>, Option<AttemptId>>,
     /// The number of all pods.
     pub count: usize,
-    /// The number of pods with an attempt label, by attempt.
-    pub counts: BTreeMap<AttemptId, usize>,
     /// The pods that are members of gangs.
     pub members: super::MemberPods,
 }

@@ -14,6 +14,7 @@ mod fence;
 mod inbox;
 mod interface;
 mod journal;
+mod landing;
 mod lease;
 mod member_pods;
 mod nodes;

@@ -6,12 +6,13 @@
 
 use protocol::control::ResizeOrder;
 use protocol::ids::{AttemptId, CommandNumber, GroupName, UnixMs};
-use protocol::placement::{add, beyond};
+use protocol::placement::add;
 
 use super::Agent;
 use super::attempt::{ChangeRecording, Launched, MemberAssignment, SizeChange};
 use super::interface::Output;
 use super::journal::JournalError;
+use super::landing::MemberChanges;
 
 impl Agent {
     /// Carries out a resize. It does nothing if the attempt has ended, is being stopped or never
@@ -26,6 +27,7 @@ impl Agent {
         let attempt = order.attempt;
         let is_persistent = self.journal.is_persistent();
         let Some(record) = self.records.get_mut(&attempt) else { return Ok(()) };
+        let may_have_moved = self.table.has_all_nodes() && record.may_have_moved();
         let ends = record.is_final() || record.progress.stop.is_some();
         let Some(launched) = record.launched.as_mut().filter(|_| !ends) else {
             self.reports.send(record, out);
@@ -45,8 +47,13 @@ impl Agent {
             next: before.map_or_else(|| next_ranks(launched), |before| before.next),
         };
         let has = launched.placement();
+        let mut changes = MemberChanges::between(&has, &order.placement);
+        if may_have_moved {
+            changes.drop_moves(&MemberChanges::between(&has, &launched.order.placement));
+        }
+        let MemberChanges { more, less } = changes;
         launched.order.placement.clone_from(&order.placement);
-        for group in beyond(&has, &order.placement) {
+        for group in less {
             for share in &group.nodes {
                 for _ in 0..share.members {
                     // Removes the youngest member on the node.
@@ -56,7 +63,6 @@ impl Agent {
                 }
             }
         }
-        let more = beyond(&order.placement, &has);
         match self.table.assign_more(&more) {
             Ok(members) => launched.assignment.members.extend(members.into_iter().map(|member| {
                 let next = sized.next.entry(member.group.clone()).or_default();
@@ -68,7 +74,9 @@ impl Agent {
         }
         launched.sized = Some(sized);
         record.size = if is_persistent { ChangeRecording::Recorded } else { ChangeRecording::Awaited };
-        self.resized(attempt, unix, out)
+        self.resized(attempt, unix, out)?;
+        // A new member may have a pod already.
+        self.follow_pods(unix, out)
     }
 
     /// Processes the confirmation that a resize is recorded. Only then is it reported as settled,
@@ -86,7 +94,7 @@ impl Agent {
             return Ok(());
         }
         record.size = ChangeRecording::Recorded;
-        self.save_and_report_size(attempt, unix, out)
+        self.save_and_report_members(attempt, unix, out)
     }
 
     /// Processes the runtime's report that members are gone or never started.
@@ -112,18 +120,18 @@ impl Agent {
         if !changed {
             return Ok(());
         }
-        self.save_and_report_size(attempt, unix, out)
+        self.save_and_report_members(attempt, unix, out)
     }
 
     /// Updates the journal, the table, the coordinators and the runtime after a change of the
     /// members.
     fn resized(&mut self, attempt: AttemptId, unix: UnixMs, out: &mut Vec<Output>) -> Result<(), JournalError> {
-        self.save_and_report_size(attempt, unix, out)?;
+        self.save_and_report_members(attempt, unix, out)?;
         out.extend(self.records.get(&attempt).and_then(|record| resize_output(record.launched.as_ref()?)));
         Ok(())
     }
 
-    fn save_and_report_size(
+    pub(super) fn save_and_report_members(
         &mut self,
         attempt: AttemptId,
         unix: UnixMs,
@@ -134,9 +142,11 @@ impl Agent {
         self.table.set_allocation(&launched.order, &launched.held());
         self.journal.put_launched(attempt, launched)?;
         let resized = record.resized();
+        let landed = record.landed();
         let report = &mut record.progress.report;
         report.revision = self.least_revision.max(report.revision + 1);
         report.resized = resized;
+        report.landed = landed;
         report.at = unix;
         self.save_and_report(attempt, out)
     }

@@ -84,14 +84,12 @@ impl NodeUsage {
             let gpus = PodGpus { attempt: *attempt, gpus: gpus(takes) };
             (name.clone(), gpus)
         });
-        let counts = self.attempts.iter().map(|(attempt, (count, _))| (*attempt, *count)).collect();
         NodePods {
             others: self.others.of(resource),
             attempts,
             named: named.collect(),
             claimed: BTreeMap::new(),
             count: self.pods,
-            counts,
             members: self.members.clone(),
         }
     }

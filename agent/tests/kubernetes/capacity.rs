@@ -94,8 +94,7 @@ async fn until_bound(client: &Client, wanted: usize) -> anyhow::Result<()> {
     }
 }
 
-/// Pods of an attempt are counted by its allocation in the journal, and as foreign once it has
-/// none.
+/// Members count once, before and after their pods exist. Pods of an ended attempt are foreign.
 async fn own_attempt(rig: &mut Rig, client: &Client) -> anyhow::Result<()> {
     let node = rows_with_room(rig, 4).context("a node with four free GPUs")?;
     let attempt = AttemptId { workload: Uid(0x0189_0a5d_ac96_774b_bcce_b302_099a_8057), number: AttemptNumber(1) };
@@ -116,7 +115,7 @@ async fn own_attempt(rig: &mut Rig, client: &Client) -> anyhow::Result<()> {
     rig.equals("an attempt is launched", client, &own).await?;
     for member in 0..2 {
         let pod = json!({
-            "metadata": {"labels": {"tidewater.dev/attempt": attempt.to_string()}},
+            "metadata": {"labels": {"tidewater.dev/attempt": attempt.to_string(), "tidewater.dev/group": "workers"}},
             "spec": {
                 "restartPolicy": "Never", "terminationGracePeriodSeconds": 0, "nodeName": node,
                 "containers": [{"name": "m", "image": "none", "resources": {

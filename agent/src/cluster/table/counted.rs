@@ -28,8 +28,13 @@ pub(super) fn device_states<'a>(
     let units = |milli: u16| if milli < WHOLE_MILLI { 1 } else { parts };
     let mut given = vec![0u64; devices.len()];
     let mut elsewhere = 0;
+    let mut unassigned = 0;
     let mut held: BTreeMap<AttemptId, u64> = BTreeMap::new();
     for (attempt, allocation) in on_node {
+        for &milli in &allocation.unassigned {
+            *held.entry(*attempt).or_default() += units(milli);
+            unassigned += units(milli);
+        }
         for &DeviceShare { device, milli } in &allocation.devices {
             *held.entry(*attempt).or_default() += units(milli);
             match given.get_mut(usize::from(device)) {
@@ -38,8 +43,14 @@ pub(super) fn device_states<'a>(
             }
         }
     }
+    // Members that have moved here fill the first devices.
+    for (given, _) in given.iter_mut().zip(devices).filter(|(_, device)| !device.sick) {
+        let taken = parts.saturating_sub(*given).min(unassigned);
+        *given += taken;
+        unassigned -= taken;
+    }
     let unrecorded = node.allocated_units(allocations).map(|(attempt, has)| {
-        // Kubernetes placed its pods on other nodes than requested, or they existed before.
+        // It has more pods here than members, or they request more than was planned.
         has.saturating_sub(held.get(&attempt).copied().unwrap_or(0))
     });
     let others: u64 = node.foreign(allocations).gpu_milli / u64::from(WHOLE_MILLI) + unrecorded.sum::<u64>();

@@ -86,8 +86,12 @@ impl DeviceOwners {
             }
         };
         let mut unplaced = vec![];
+        let mut unassigned = vec![];
+        let mut counted: BTreeMap<AttemptId, usize> =
+            found.iter().map(|(attempt, has)| (*attempt, has.len())).collect();
         for (attempt, allocation) in on_node {
             let mut has = found.remove(attempt).unwrap_or_default();
+            counted.insert(*attempt, has.len().max(allocation.devices.len() + allocation.unassigned.len()));
             let mut unseen = vec![];
             for &DeviceShare { device, milli } in &allocation.devices {
                 match has.iter().position(|at| *at == usize::from(device)) {
@@ -96,14 +100,16 @@ impl DeviceOwners {
                 }
             }
             let mut unseen = unseen.into_iter();
+            let mut moved = allocation.unassigned.iter().copied();
             for device in has {
                 // Devices beyond the recorded ones are about to be released.
-                let milli = unseen.next().map_or(WHOLE_MILLI, |(_, milli)| milli);
+                let milli = unseen.next().map(|(_, milli)| milli).or_else(|| moved.next()).unwrap_or(WHOLE_MILLI);
                 owners.allocate(device, milli);
             }
             unplaced.extend(unseen);
+            unassigned.extend(moved);
         }
-        // Kubernetes placed pods of these attempts on another node than requested.
+        // These attempts have pods here, but no members.
         found.into_values().flatten().for_each(|device| owners.allocate(device, WHOLE_MILLI));
         for (device, milli) in unplaced {
             // The attempt's pods won't get a device that Kubernetes allocates to nobody any more.
@@ -114,7 +120,24 @@ impl DeviceOwners {
                 owners.allocate(at, milli);
             }
         }
+        for (attempt, requested) in node.allocated_units(allocations) {
+            let requested = usize::try_from(requested).unwrap_or(usize::MAX).min(devices.len());
+            let beyond_members = requested.saturating_sub(counted.get(&attempt).copied().unwrap_or(0));
+            unassigned.extend(std::iter::repeat_n(WHOLE_MILLI, beyond_members));
+        }
+        owners.allocate_anywhere(devices, unassigned, known_owners);
         owners
+    }
+
+    /// Allocates devices of pods for which neither the journal nor Kubernetes names any.
+    fn allocate_anywhere(&mut self, devices: &[Device], shares: Vec<u16>, known_owners: KnownOwners<'_>) {
+        // If no owners are known, a device in use is probably that of such a pod. Otherwise it is a ghost.
+        let prefers_used = matches!(known_owners, KnownOwners::Unlocated(_));
+        for milli in shares {
+            if let Some(at) = self.available(devices, milli).min_by_key(|at| devices[*at].used != prefers_used) {
+                self.allocate(at, milli);
+            }
+        }
     }
 
     /// Records the devices of foreign pods. Returns those of attempts that the journal knows.
@@ -186,10 +209,14 @@ impl DeviceOwners {
         self.given.get(device).is_none_or(fits) && self.foreign.get(device) != Some(&true)
     }
 
+    /// Returns the usable devices with enough left.
+    fn available(&self, devices: &[Device], milli: u16) -> impl Iterator<Item = usize> {
+        (0..devices.len()).filter(move |at| !devices[*at].sick && !devices[*at].barred && self.fits(*at, milli))
+    }
+
     /// Returns the fullest device with enough left, preferably one that is not in use.
     fn best_free_device(&self, devices: &[Device], milli: u16) -> Option<usize> {
-        let out = |at: &usize| devices[*at].sick || devices[*at].barred;
-        let fit = (0..devices.len()).filter(|at| !out(at) && self.fits(*at, milli));
+        let fit = self.available(devices, milli);
         fit.min_by_key(|at| (WHOLE_MILLI.saturating_sub(self.given[*at]), devices[*at].used, *at))
     }
 }

@@ -77,7 +77,7 @@ impl Table {
 
     /// Records that a node has a condition for failed GPUs.
     pub(super) fn record_condition(&mut self, node: &NodeName, condition: &str) {
-        for (attempt, _) in self.allocations.on(node).filter(|(_, allocation)| !allocation.devices.is_empty()) {
+        for (attempt, _) in self.allocations.on(node).filter(|(_, allocation)| allocation.has_devices()) {
             let fault = Fault { node: node.clone(), device: None, cause: condition.to_owned(), failed: true };
             let of = self.faults.of.entry(*attempt).or_default();
             if !of.contains(&fault) {
@@ -124,7 +124,7 @@ impl Table {
                 attempts_using.into_iter().filter(|attempt| self.allocations.has(*attempt)).collect()
             }
             // It is unknown which devices of its node an attempt has.
-            None => holding(&|allocation| !allocation.devices.is_empty()),
+            None => holding(&|allocation| allocation.has_devices()),
         }
     }
 

@@ -16,7 +16,7 @@ use protocol::sku::Sku;
 
 use super::device_owners::{DeviceNames, KnownOwners};
 use super::{Device, Row, Table};
-use crate::cluster::allocations::{Allocation, Allocations};
+use crate::cluster::allocations::Allocations;
 use crate::cluster::interface::{ClusterNode, NodePods, PodGpus, PodName};
 use crate::cluster::offer::Offer;
 
@@ -33,7 +33,7 @@ pub(super) struct KubernetesNode {
     pub(super) traits: Arc<NodeTraits>,
     pub(super) max_pods: u16,
     closed: bool,
-    pods: NodePods,
+    pub(super) pods: NodePods,
 }
 
 impl KubernetesNode {
@@ -42,15 +42,12 @@ impl KubernetesNode {
         self.closed || !self.traits.taints.is_empty()
     }
 
-    /// Returns the number of pods that can be added. Members count before their pods exist.
-    pub fn free_pods<'a>(&self, on_node: impl Iterator<Item = (&'a AttemptId, &'a Allocation)>) -> u16 {
+    /// Returns the number of pods that can be added to `used` ones.
+    pub fn free_pods(&self, used: usize) -> u16 {
         if self.max_pods == ANY_PODS {
             return ANY_PODS;
         }
-        let existing = |attempt| self.pods.counts.get(attempt).copied().unwrap_or(0);
-        let coming: usize =
-            on_node.map(|(attempt, allocation)| allocation.members.saturating_sub(existing(attempt))).sum();
-        self.max_pods.saturating_sub(u16::try_from(self.pods.count + coming).unwrap_or(u16::MAX))
+        self.max_pods.saturating_sub(u16::try_from(used).unwrap_or(u16::MAX))
     }
 
     /// Returns the resources of pods that are not allocated to an attempt in the table.
@@ -112,7 +109,9 @@ pub(super) struct Kubernetes {
     current: Option<MonotonicMs>,
     has_all_nodes: bool,
     /// The nodes with pods of each attempt, by their labels.
-    pods_of: BTreeMap<AttemptId, BTreeSet<NodeName>>,
+    pub(super) pods_of: BTreeMap<AttemptId, BTreeSet<NodeName>>,
+    /// Attempts whose pods or members have changed since they were last compared.
+    pub(super) changed_attempts: BTreeSet<AttemptId>,
 }
 
 impl Kubernetes {
@@ -127,6 +126,7 @@ impl Kubernetes {
     }
 
     fn update_pod_nodes(&mut self, node: &NodeName, before: &NodePods, after: &NodePods) {
+        self.changed_attempts.extend(after.members.changed_since(&before.members));
         for attempt in before.attempts.keys().filter(|a| !after.attempts.contains_key(a)) {
             if let Some(nodes) = self.pods_of.get_mut(attempt) {
                 nodes.remove(node);
@@ -285,7 +285,8 @@ impl Table {
 
     /// Recomputes the nodes with pods of an attempt, after its allocation changed.
     pub(super) fn refresh_pods_of(&mut self, attempt: AttemptId) {
-        let nodes = self.kubernetes.pods_of.get(&attempt).cloned().unwrap_or_default();
+        let Some(nodes) = self.kubernetes.pods_of.get(&attempt).cloned() else { return };
+        self.kubernetes.changed_attempts.insert(attempt);
         self.refresh_named(nodes.iter());
     }
 }

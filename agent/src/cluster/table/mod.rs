@@ -7,6 +7,7 @@ mod counted;
 mod device_owners;
 mod faults;
 mod kubernetes;
+mod landing;
 mod reading;
 mod row;
 
@@ -328,17 +329,12 @@ impl Table {
     /// Recomputes the free resources and device states of a row.
     fn refresh(&mut self, row: usize) {
         let at = &mut self.rows[row];
-        let (mut cpu, mut memory) = (at.cpu_milli, at.memory_mib);
         let devices = &mut self.devices[at.first..at.first + at.count];
-        for (_, allocation) in self.allocations.on(&at.name) {
-            cpu = cpu.saturating_sub(allocation.cpu_milli);
-            memory = memory.saturating_sub(allocation.memory_mib);
-        }
+        let usage = at.usage(&self.allocations);
+        let cpu = at.cpu_milli.saturating_sub(usage.resources.cpu_milli);
+        let memory = at.memory_mib.saturating_sub(usage.resources.memory_mib);
         if let Some(of) = &at.kubernetes {
-            let foreign = of.foreign(&self.allocations);
-            cpu = cpu.saturating_sub(foreign.cpu_milli);
-            memory = memory.saturating_sub(foreign.memory_mib);
-            let free_pods = of.free_pods(self.allocations.on(&at.name));
+            let free_pods = of.free_pods(usage.pods);
             if at.free_pods != free_pods {
                 at.free_pods = free_pods;
                 self.changed.free_pods.mark(row);

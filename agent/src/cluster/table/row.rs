@@ -3,10 +3,12 @@
 use protocol::capacity::{ACTIVITY_UNKNOWN, DeviceState, MEMORY_UNKNOWN, NodeState, Sharing, Source};
 use protocol::ids::{MonotonicMs, NodeName, Zone};
 use protocol::node::PodDevices;
+use protocol::resources::Resources;
 use protocol::sku::Sku;
 
 use super::device_owners::DeviceNames;
 use super::kubernetes::KubernetesNode;
+use crate::cluster::allocations::Allocations;
 
 /// The published values of one device, and the facts that they are computed from.
 #[derive(Debug, Clone)]
@@ -93,7 +95,32 @@ pub(super) struct Row {
     pub(super) free_pods: u16,
 }
 
+/// What is in use or reserved on a node.
+#[derive(Debug, Default)]
+pub(super) struct Usage {
+    pub(super) resources: Resources,
+    pub(super) pods: usize,
+}
+
 impl Row {
+    /// Returns the real requests of its pods, plus the planned ones of members that have no pod here.
+    pub(super) fn usage(&self, allocations: &Allocations) -> Usage {
+        let pods = self.kubernetes.as_ref().map(|of| &of.pods);
+        let mut usage = pods.map_or_else(Usage::default, |pods| Usage {
+            resources: pods.attempts.values().fold(pods.others, |sum, requests| sum + *requests),
+            pods: pods.count,
+        });
+        for (attempt, allocation) in allocations.on(&self.name) {
+            for (group, members) in &allocation.groups {
+                let bound = pods.map_or(0, |pods| pods.members.of_group(*attempt, group).all);
+                let awaited = members.count.saturating_sub(bound);
+                usage.resources += members.each.times(awaited as u64);
+                usage.pods += awaited;
+            }
+        }
+        usage
+    }
+
     pub(super) fn source(&self) -> Source {
         match (&self.measured, &self.kubernetes) {
             (Some(_), _) => Source::Measured,

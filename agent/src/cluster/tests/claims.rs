@@ -11,7 +11,7 @@ use super::table::{device, frame};
 use super::*;
 
 /// Returns a node with this many devices, of which those in `barred` have a taint.
-fn claimable(name: &str, devices: u32, barred: &[u32]) -> ClusterNode {
+pub fn claimable(name: &str, devices: u32, barred: &[u32]) -> ClusterNode {
     let all = (0..devices).map(|i| ClaimDevice { id: format!("GPU-{i}").into(), open: !barred.contains(&i) });
     let claims = ByClaims { products: ["NVIDIA H100 80GB HBM3".into()].into(), profile: None, devices: all.collect() };
     let offer = Offer {

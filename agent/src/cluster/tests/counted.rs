@@ -15,7 +15,7 @@ pub fn in_parts(name: &str, units: u32, parts: u16) -> ClusterNode {
     ClusterNode { offer, ..cluster_node(name, 0) }
 }
 
-fn sliced(name: &str, units: u32) -> ClusterNode {
+pub fn sliced(name: &str, units: u32) -> ClusterNode {
     let offer = Offer { resource: "nvidia.com/mig-1g.10gb".into(), units, slices: true, ..Offer::whole(0) };
     ClusterNode { sku: Some(Sku::parse("H100-MIG-1g.10gb").unwrap()), offer, ..cluster_node(name, 0) }
 }

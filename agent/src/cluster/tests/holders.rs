@@ -237,7 +237,7 @@ proptest! {
         }
         // Held devices: those of the attempts' pods, or the allocated ones if there are more.
         let mut held_by: BTreeMap<u128, usize> = BTreeMap::new();
-        for pod in all.iter().filter(|pod| pod.2 && ours(pod)) {
+        for pod in all.iter().filter(|pod| ours(pod)) {
             *held_by.entry(pod.0.unwrap()).or_default() += pod.1.len();
         }
         let held: usize = reserved.iter().map(|(w, given)| (*given).max(held_by.get(w).copied().unwrap_or(0))).sum();

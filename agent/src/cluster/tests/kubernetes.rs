@@ -24,6 +24,10 @@ pub fn cluster_node(name: &str, devices: u16) -> ClusterNode {
     }
 }
 
+pub fn worker() -> MemberPod {
+    MemberPod { group: "workers".parse().unwrap(), is_terminating: false }
+}
+
 fn takes(cpu_milli: u64, gpus: u64) -> Resources {
     Resources { cpu_milli, memory_mib: cpu_milli, gpu_milli: 1000 * gpus }
 }
@@ -66,7 +70,8 @@ fn member_takes_exactly_one_pod_slot() {
     let Order::Launch(order) = launch(1, 2, 1) else { unreachable!() };
     table.allocate(&order).unwrap();
     assert_eq!(table.columns().free_pods, [8]);
-    let pods = NodePods { count: 101, counts: [(attempt(1), 1)].into(), ..NodePods::default() };
+    let mut pods = NodePods { count: 101, ..NodePods::default() };
+    pods.members.add(attempt(1), &worker());
     put(&mut table, cluster_node("a", 4), pods);
     assert_eq!(table.columns().free_pods, [8]);
 }
@@ -76,13 +81,14 @@ fn attempt_pods_are_never_counted_twice() {
     let mut table = Table::default();
     let mut pods = others(0, 0);
     pods.attempts.insert(attempt(1), takes(1_000, 1));
+    pods.members.add(attempt(1), &worker());
     put(&mut table, cluster_node("a", 4), pods.clone());
     put(&mut table, cluster_node("b", 4), pods);
     let free = |t: &Table| (t.columns().free_cpu_milli, count(t, DeviceState::Held), count(t, DeviceState::Foreign));
     assert_eq!(free(&table), (vec![63_000, 63_000], 0, 2), "the journal knows nothing of it");
     let Order::Launch(order) = launch(1, 1, 1) else { unreachable!() };
     table.allocate(&order).unwrap();
-    assert_eq!(free(&table), (vec![63_000, 64_000], 1, 0), "also on the node where it holds nothing");
+    assert_eq!(free(&table), (vec![63_000, 63_000], 2, 0), "also on the node where it has no member");
     table.release(attempt(1));
     assert_eq!(free(&table), (vec![63_000, 63_000], 0, 2), "its pods are still there");
     put(&mut table, cluster_node("a", 4), others(0, 0));
@@ -243,13 +249,19 @@ impl Model {
                 held.extend(&member.devices);
             }
         }
+        // None of these pods has a group label.
+        let mut own_gpus: BTreeMap<AttemptId, usize> = BTreeMap::new();
         for (attempt, takes) in kubernetes.iter().flat_map(|(_, pods)| pods) {
-            if attempt.is_none_or(|attempt| !self.holds.contains_key(&attempt)) {
-                cpu += takes.cpu_milli;
-                memory += takes.memory_mib;
-                foreign_gpus += takes.gpu_milli / 1000;
+            cpu += takes.cpu_milli;
+            memory += takes.memory_mib;
+            match attempt.filter(|attempt| self.holds.contains_key(attempt)) {
+                Some(attempt) => *own_gpus.entry(attempt).or_default() += takes.gpus() as usize,
+                None => foreign_gpus += takes.gpus(),
             }
         }
+        let planned =
+            |attempt| self.holds[attempt].members.iter().filter(|m| m.node == *name).flat_map(|m| &m.devices).count();
+        let unplanned: usize = own_gpus.iter().map(|(attempt, gpus)| gpus.saturating_sub(planned(attempt))).sum();
         let offered = kubernetes.map_or(0, |(node, _)| usize::from(node.offer.devices()));
         let devices: Vec<(bool, bool)> =
             read.map_or_else(|| vec![(false, false); offered], |(devices, _)| devices.clone());
@@ -258,6 +270,9 @@ impl Model {
             found.map(|(i, _)| i as u16).collect()
         };
         let sick = place(&|_, (_, sick)| sick);
+        let spare = [true, false]
+            .map(|wanted| place(&|i, (used, sick)| used == wanted && !sick && !held.contains(&(i as u16))));
+        held.extend(spare.into_iter().flatten().take(unplanned));
         let ours = place(&|i, (_, sick)| !sick && held.contains(&(i as u16)));
         let used = place(&|i, (used, sick)| used && !sick && !held.contains(&(i as u16))).len();
         let unused = devices.len() - sick.len() - ours.len() - used;

@@ -10,6 +10,7 @@ mod crash;
 mod faults;
 mod holders;
 mod kubernetes;
+mod landing;
 mod nodes;
 mod replicas;
 mod resize;

@@ -189,7 +189,6 @@ proptest! {
                         if let (Some(attempt), Some(member)) = (pod.attempt, &pod.member) {
                             sums.members.add(attempt, member);
                         }
-                        pod.attempt.into_iter().for_each(|attempt| *sums.counts.entry(attempt).or_default() += 1);
                         match pod.attempt {
                             None => sums.others += takes,
                             Some(attempt) => *sums.attempts.entry(attempt).or_default() += takes,

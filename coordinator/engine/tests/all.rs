@@ -25,6 +25,7 @@ mod manifests;
 mod packing;
 mod plan_cache;
 mod quarantine;
+mod refusals;
 mod restored;
 mod retention;
 mod rules;

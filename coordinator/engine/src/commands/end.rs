@@ -70,9 +70,9 @@ pub(crate) fn end_attempt(workload: &mut Workload, state: &AttemptState, level: 
         return requeue(workload, reported, FailureClass::Infrastructure, now, now);
     }
     if level >= Level(7)
-        && let Some(not_before) = record_refusal(workload, state, now)
+        && let Some((refusal, _)) = Refusal::of(state)
     {
-        return requeue(workload, reported, FailureClass::Capacity, not_before, now);
+        return requeue_refused(workload, reported, refusal, now);
     }
     let class = match state {
         AttemptState::Succeeded => return workload.enter(LifecycleEvent::Succeeded, reported, now),
@@ -108,12 +108,15 @@ pub(crate) fn end_attempt(workload: &mut Workload, state: &AttemptState, level: 
     requeue(workload, reported, class, UnixMs(now.0.saturating_add(wait)), now);
 }
 
-/// If the last attempt ended with a refusal, records that and returns the earliest time for the next one.
-fn record_refusal(workload: &mut Workload, state: &AttemptState, now: UnixMs) -> Option<UnixMs> {
-    let (refusal, message) = Refusal::of(state)?;
-    let attempt = workload.attempts.last_mut()?;
+fn requeue_refused(workload: &mut Workload, reported: TimelineEvent, refusal: Refusal, now: UnixMs) {
+    let Some(attempt) = workload.attempts.last_mut() else { return };
     attempt.was_refused = true;
-    Some(Arc::make_mut(workload.refusals.get_or_insert_default()).add(attempt, refusal, message, now))
+    let refusals = Arc::make_mut(workload.refusals.get_or_insert_default());
+    let not_before = refusals.add(attempt, refusal, now);
+    let event = TimelineEvent::Refused { until: refusals.until };
+    workload.not_before = Some(not_before);
+    workload.enter(LifecycleEvent::Retry, reported, now);
+    workload.remember(event, now);
 }
 
 fn attempt_was_preempted(workload: &Workload) -> bool {

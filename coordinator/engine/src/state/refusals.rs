@@ -23,8 +23,6 @@ const BACKOFF_MS: u64 = 1_000;
 /// The longest delay within a round, in ms.
 const MAX_BACKOFF_MS: u64 = 30_000;
 const _: () = assert!(MAX_BACKOFF_MS < AVOID_MS, "a round must outlast a backoff");
-/// The most characters that are kept of the scheduler's message.
-const MAX_MESSAGE_CHARS: usize = 500;
 /// The most nodes of one cluster that an explanation names.
 const NAMED_NODES: usize = 8;
 
@@ -41,13 +39,11 @@ pub struct Refusals {
     pub count: u32,
     /// The last refused attempt.
     pub attempt: AttemptNumber,
-    /// The scheduler's message for that attempt.
-    pub message: String,
 }
 
 impl Refusals {
     /// Records the refusal of an attempt. Returns the earliest time for the next one.
-    pub(crate) fn add(&mut self, attempt: &Attempt, refusal: Refusal, message: &str, now: UnixMs) -> UnixMs {
+    pub(crate) fn add(&mut self, attempt: &Attempt, refusal: Refusal, now: UnixMs) -> UnixMs {
         if attempt.bound_at >= self.until {
             self.nodes.clear();
             self.rounds = self.rounds.saturating_add(1);
@@ -57,7 +53,6 @@ impl Refusals {
         self.until = UnixMs(now.0.saturating_add(doubled(AVOID_MS, self.rounds, MAX_AVOID_MS)));
         self.count = self.count.saturating_add(1);
         self.attempt = attempt.number;
-        self.message = message.chars().take(MAX_MESSAGE_CHARS).collect();
         // Without a new node to avoid, the planner would make the same placement again.
         if self.node_count() == before || self.node_count() >= MAX_REFUSED_NODES {
             return self.until;
@@ -94,18 +89,15 @@ impl Workload {
         self.refusals.as_deref().filter(|refusals| refusals.until > now)
     }
 
-    /// Describes the refused nodes that it avoids, for `why`.
+    /// Describes the refused nodes that it avoids, for `why`, which quotes the scheduler with the last failure.
     pub(crate) fn explain_refusals(&self, now: UnixMs) -> Option<String> {
         let refusals = self.refusals_at(now).filter(|_| !self.phase.is_terminal())?;
         let places: Vec<String> = refusals.nodes.iter().map(|(cluster, nodes)| node_list(cluster, nodes)).collect();
-        let text = format!(
+        Some(format!(
             "until {} it avoids nodes that the scheduler refused: {}",
             refusals.until.date(),
             places.join(" and ")
-        );
-        // The explanation quotes the failure of the last attempt anyway.
-        let is_quoted = self.attempts.last().is_some_and(|attempt| attempt.was_refused);
-        Some(if is_quoted { text } else { format!("{text} ({})", refusals.message) })
+        ))
     }
 }
 

@@ -170,6 +170,12 @@ pub enum TimelineEvent {
         /// How many more nodes the plan had.
         other_nodes: u32,
     },
+    /// It is queued again after a refusal by the cluster's scheduler.
+    #[n(44, level = 7)]
+    Refused {
+        /// When the refused nodes may be used again.
+        until: UnixMs,
+    },
 }
 
 /// Why a workload may be preempted for another one.

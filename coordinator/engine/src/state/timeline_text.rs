@@ -67,6 +67,9 @@ impl fmt::Display for TimelineEvent {
                 let plan: Vec<String> = shares.chain(others).collect();
                 write!(f, "members of attempt {attempt} landed on other nodes; the plan was {}", plan.join(", "))
             }
+            TimelineEvent::Refused { until } => {
+                write!(f, "back in the queue; the refused nodes are avoided until {}", until.date())
+            }
             TimelineEvent::Resumed => f.write_str("resumed by a user, whatever ran since the backup"),
             TimelineEvent::Forgotten { attempt, reason } => {
                 write!(f, "attempt {attempt} was declared gone: {reason}")

@@ -40,7 +40,7 @@ pub(crate) use dra::{DRIVER, NodeSlices, any_slice, read_node, slices_of};
 pub use feed::{run, run_with_rules};
 pub(crate) use follow::{Encoding, Followed, Selection, WatchEvent, WatchUpdate, follow};
 pub(crate) use http::Failure;
-pub(crate) use node_health::{NODE_HEALTH, NodeGpus, NodeHealth};
+pub(crate) use node_health::{NODE_HEALTH, NodeHealth, WatchedNode};
 pub(crate) use objects::NodeObject;
 pub(crate) use retry_after::with_retry_after;
 

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use protocol::kubernetes::ARM;
 use serde::Deserialize;
 
 use super::follow::{Encoding, Followed, Selection};
@@ -33,6 +34,15 @@ pub(crate) enum NodeHealth {
     Notice(String),
     /// Its kubelet is silent or broken, in these words.
     Lost(String),
+}
+
+/// What the runtime keeps of a node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct WatchedNode {
+    pub health: NodeHealth,
+    pub gpus: NodeGpus,
+    pub is_cordoned: bool,
+    pub is_arm: bool,
 }
 
 /// The facts about a node's GPUs that no label tells.
@@ -72,6 +82,8 @@ struct Metadata {
 
 #[derive(Debug, Default, Deserialize)]
 struct Labels {
+    #[serde(rename = "kubernetes.io/arch")]
+    architecture: Option<String>,
     #[serde(rename = "karpenter.sh/capacity-type")]
     capacity_type: Option<String>,
     #[serde(rename = "node.kubernetes.io/instance-type")]
@@ -92,7 +104,7 @@ struct Capacity {
 
 impl Followed for NodeHealthObject {
     type Key = String;
-    type Summary = (NodeHealth, NodeGpus);
+    type Summary = WatchedNode;
 
     fn resource_version(&self) -> Option<&str> {
         self.metadata.resource_version.as_deref()
@@ -108,7 +120,9 @@ impl Followed for NodeHealthObject {
             units: self.status.capacity.take().and_then(|capacity| capacity.gpus),
             is_sick: self.status.conditions.iter().flatten().any(|c| gpu_condition(&c.kind, &c.status).is_some()),
         };
-        Some((self.health(), gpus))
+        let is_cordoned = self.spec.unschedulable == Some(true);
+        let is_arm = self.metadata.labels.as_ref().is_some_and(|labels| labels.architecture.as_deref() == Some(ARM));
+        Some(WatchedNode { health: self.health(), gpus, is_cordoned, is_arm })
     }
 }
 

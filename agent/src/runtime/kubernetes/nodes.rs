@@ -15,7 +15,7 @@ use super::api_client::{ApiClient, RequestError};
 use super::departed::SPOT_INTERRUPTED;
 use super::observed::ObservedObjects;
 use super::response_cache::ResponseCache;
-use crate::kube::{NODE_HEALTH, NodeGpus, NodeHealth, WatchUpdate, follow};
+use crate::kube::{NODE_HEALTH, NodeHealth, WatchUpdate, WatchedNode, follow};
 
 /// The namespace of events about nodes.
 pub(super) const NODE_EVENTS: &str = "default";
@@ -29,7 +29,7 @@ pub(super) type NodeTroubles = BTreeMap<String, NodeHealth>;
 
 /// The last known health of all nodes.
 pub(super) struct ObservedNodes {
-    health: Mutex<BTreeMap<String, (NodeHealth, NodeGpus)>>,
+    health: Mutex<BTreeMap<String, WatchedNode>>,
     /// Cancelled once the nodes were listed.
     listed: CancellationToken,
     /// The nodes for which Karpenter has reported a spot interruption.
@@ -42,7 +42,7 @@ impl ObservedNodes {
         Self { health: Mutex::default(), listed: CancellationToken::new(), interrupted }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, (NodeHealth, NodeGpus)>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, WatchedNode>> {
         self.health.lock().expect("no holder of this lock panics")
     }
 
@@ -61,7 +61,7 @@ impl ObservedNodes {
     }
 
     /// Returns the nodes whose health has changed.
-    fn apply(&self, update: WatchUpdate<(NodeHealth, NodeGpus), String>) -> BTreeSet<String> {
+    fn apply(&self, update: WatchUpdate<WatchedNode, String>) -> BTreeSet<String> {
         let mut known = self.lock();
         match update {
             WatchUpdate::Listed(all) => {
@@ -95,12 +95,29 @@ impl ObservedNodes {
     /// Returns the nodes that may have the labels of these planned ones, but whose GPUs are sick or divided otherwise.
     pub(super) fn lookalikes(&self, planned: &BTreeSet<&str>) -> Vec<String> {
         let known = self.lock();
-        let mut wanted: Vec<_> = planned.iter().filter_map(|name| Some(&known.get(*name)?.1)).collect();
+        let mut wanted: Vec<_> = planned.iter().filter_map(|name| Some(&known.get(*name)?.gpus)).collect();
         wanted.dedup();
         let unfit = known
             .iter()
-            .filter(|(name, (_, gpus))| gpus.is_no_substitute_for(&wanted) && !planned.contains(name.as_str()));
+            .filter(|(name, node)| node.gpus.is_no_substitute_for(&wanted) && !planned.contains(name.as_str()));
         unfit.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Returns true if a node is deleted or not ready.
+    pub(super) fn is_lost(&self, name: &str) -> bool {
+        self.listed.is_cancelled()
+            && self.lock().get(name).is_none_or(|node| matches!(node.health, NodeHealth::Lost(_)))
+    }
+
+    /// Returns true if a node is known to take no new pods.
+    pub(super) fn is_closed(&self, name: &str) -> bool {
+        self.listed.is_cancelled()
+            && self.lock().get(name).is_none_or(|node| node.is_cordoned || node.health != NodeHealth::Healthy)
+    }
+
+    /// Returns true unless a node is known to have another architecture than Arm.
+    pub(super) fn may_be_arm(&self, name: &str) -> bool {
+        self.lock().get(name).is_none_or(|node| node.is_arm)
     }
 
     /// Returns those of these nodes that are not healthy.
@@ -110,7 +127,7 @@ impl ObservedNodes {
             return troubles;
         }
         for name in names {
-            let known = self.lock().get(name).map(|(health, _)| health.clone());
+            let known = self.lock().get(name).map(|node| node.health.clone());
             let health = match known {
                 Some(NodeHealth::SpotDraining) if Box::pin(self.is_interrupted(api, name)).await => {
                     NodeHealth::Notice("Karpenter reports a spot interruption".to_owned())

@@ -163,6 +163,17 @@ pub(super) fn refusal(code: u16, reason: &str) -> Answer {
     (code, json!({"kind": "Status", "status": "Failure", "code": code, "reason": reason, "message": reason}))
 }
 
+/// Applies a JSON merge patch.
+fn merge(value: &mut Value, patch: &Value) {
+    let Some(fields) = patch.as_object() else { return value.clone_from(patch) };
+    for (name, field) in fields {
+        merge(&mut value[name], field);
+    }
+    if let Some(merged) = value.as_object_mut() {
+        merged.retain(|_, field| !field.is_null());
+    }
+}
+
 /// Carries out a request. `touch` is called with each existing object that it changes.
 pub(super) fn answer(
     store: &mut Store,
@@ -195,7 +206,7 @@ pub(super) fn answer(
                 None => (201, Value::clone(&store.create(key, call.body.clone(), creator, now_us))),
             }
         }
-        ("PUT", Some(name)) => {
+        ("PUT" | "PATCH", Some(name)) => {
             let key = key(name);
             let Some(found) = store.get(&key) else { return not_found() };
             let is_same = |field: &str| {
@@ -207,6 +218,9 @@ pub(super) fn answer(
             }
             touch(&key, found.creator);
             let replaced = store.update(&key, |value| {
+                if call.method == "PATCH" {
+                    return merge(value, &call.body);
+                }
                 let metadata = std::mem::take(&mut value["metadata"]);
                 *value = call.body.clone();
                 for field in ["uid", "creationTimestamp", "resourceVersion", "namespace", "deletionTimestamp"] {

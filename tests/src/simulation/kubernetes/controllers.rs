@@ -95,6 +95,7 @@ fn tend_job(store: &mut Store, key: &Key, now_us: u64) {
         let mut pod =
             json!({"apiVersion": "v1", "kind": "Pod", "metadata": template["metadata"], "spec": template["spec"]});
         pod["metadata"]["annotations"][INDEX] = json!(index.to_string());
+        pod["metadata"]["labels"][INDEX] = json!(index.to_string());
         pod["metadata"]["finalizers"] = json!([TRACKING]);
         let owner = json!({"apiVersion": "batch/v1", "kind": "Job", "name": key.2, "uid": uid, "controller": true});
         pod["metadata"]["ownerReferences"] = json!([owner]);
@@ -108,7 +109,7 @@ fn is_ready(node: &Value) -> bool {
     node["status"]["conditions"][0]["status"] == "True" && node["spec"]["taints"].is_null()
 }
 
-/// Binds waiting pods to nodes that are ready, and to the preferred ones if possible. Pods that are
+/// Binds pods without gates to ready nodes, and pinned pods only to their own. Pods that are
 /// deleted before they have a node have failed.
 fn schedule(store: &mut Store, now_us: u64) {
     let never_starts = |pod: &Value| text(pod, "/spec/nodeName").is_empty() && is_terminating(pod) && !has_ended(pod);
@@ -126,16 +127,17 @@ fn schedule(store: &mut Store, now_us: u64) {
         .filter(|(_, pod)| waits(&pod.value))
         .map(|(key, pod)| (key.clone(), Value::clone(&pod.value)))
         .collect();
-    const PREFERRED: &str = "/spec/affinity/nodeAffinity/preferredDuringSchedulingIgnoredDuringExecution/0/preference\
-                             /matchExpressions/0/values";
+    const PINNED: &str = "/spec/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution\
+                          /nodeSelectorTerms/0/matchFields/0/values/0";
     for (key, pod) in waiting {
-        let preferred =
-            pod.pointer(PREFERRED).and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
-        let preferred: Vec<&str> = preferred.filter(|node| ready.iter().any(|ready| ready == node)).collect();
-        // The members of a gang take its nodes in turn.
-        let index = pod["metadata"]["annotations"][INDEX].as_str().and_then(|text| text.parse().ok()).unwrap_or(0);
-        let chosen = preferred.into_iter().cycle().nth(index).or_else(|| ready.first().map(String::as_str));
-        let Some(node) = chosen else { continue };
+        let is_gated = !pod["spec"]["schedulingGates"][0].is_null();
+        let pinned = text(&pod, PINNED);
+        let Some(node) = ready.iter().find(|node| !is_gated && (pinned.is_empty() || *node == pinned)) else {
+            let reason = if is_gated { "SchedulingGated" } else { "Unschedulable" };
+            let condition = json!({"type": "PodScheduled", "status": "False", "reason": reason, "message": reason});
+            store.update(&key, |pod| pod["status"]["conditions"] = json!([condition]));
+            continue;
+        };
         store.update(&key, |pod| {
             pod["spec"]["nodeName"] = json!(node);
             let scheduled = json!({"type": "PodScheduled", "status": "True", "lastTransitionTime": date(now_us)});

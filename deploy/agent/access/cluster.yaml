@@ -19,8 +19,8 @@ rules:
     resources: [resourceclaimtemplates]
     verbs: [create, delete, get, list]
   # Attempts in all namespaces. The agent creates pods only as dry runs, and for Spark drivers
-  # without a Spark operator. Controllers create all others. `patch` removes the scheduling gate of
-  # executors with dynamic allocation, and a policy forbids anything else.
+  # without a Spark operator. Controllers create all others. `patch` gives a gated pod its node and
+  # removes the gate, and a policy forbids anything else.
   - apiGroups: [""]
     resources: [pods]
     verbs: [create, deletecollection, get, list, patch, watch]

@@ -117,6 +117,20 @@ spec:
         object.metadata.?labels == oldObject.metadata.?labels
       message: the agent may only change pods that wait at its scheduling gate
       reason: Forbidden
+    # That leaves annotations and the node affinity, which the API server itself only lets anybody narrow.
+    - expression: >-
+        object.spec.?schedulingGates.orValue([]).map(gate, gate.name) ==
+        oldObject.spec.?schedulingGates.orValue([]).map(gate, gate.name).filter(name, name != 'tidewater.dev/capacity') &&
+        object.spec.containers.map(c, c.image) == oldObject.spec.containers.map(c, c.image) &&
+        object.spec.?initContainers.orValue([]).map(c, c.image) ==
+        oldObject.spec.?initContainers.orValue([]).map(c, c.image) &&
+        object.spec.?tolerations == oldObject.spec.?tolerations &&
+        object.spec.?nodeSelector == oldObject.spec.?nodeSelector &&
+        object.spec.?activeDeadlineSeconds == oldObject.spec.?activeDeadlineSeconds &&
+        object.metadata.?ownerReferences == oldObject.metadata.?ownerReferences &&
+        object.metadata.?finalizers == oldObject.metadata.?finalizers
+      message: the agent may only give a pod its node and remove its own scheduling gate
+      reason: Forbidden
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

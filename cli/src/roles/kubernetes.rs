@@ -36,7 +36,7 @@ pub struct KubernetesArgs {
     #[arg(long, requires = "kubernetes")]
     pub keep_namespaces: bool,
     /// How strictly pods are bound to the nodes that were chosen for them
-    #[arg(long, requires = "kubernetes", value_name = "HOW", default_value = "preferred")]
+    #[arg(long, requires = "kubernetes", value_name = "HOW", default_value = "planned")]
     pub pin: PinTo,
     /// When nodes pull images [default: as Kubernetes decides]
     #[arg(long, requires = "kubernetes", value_name = "WHEN")]
@@ -151,6 +151,8 @@ impl std::str::FromStr for Account {
 /// How strictly pods are bound to the chosen nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum PinTo {
+    /// Each pod gets its chosen node; replacements may use others
+    Planned,
     /// Pods prefer the chosen nodes
     Preferred,
     /// Pods run only on the chosen nodes
@@ -186,6 +188,7 @@ impl KubernetesArgs {
             own_namespace: self.own_namespace.clone(),
             make_namespaces: !self.keep_namespaces,
             pin: match self.pin {
+                PinTo::Planned => Pin::Planned,
                 PinTo::Preferred => Pin::Preferred,
                 PinTo::Required => Pin::Required,
             },

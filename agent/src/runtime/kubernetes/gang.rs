@@ -26,6 +26,10 @@ pub(super) struct Gang {
     pub is_batch: bool,
     /// True if the coordinators end it once its GPUs are idle, which they do only while it counts as running.
     pub has_idle_timeout: bool,
+    /// True for a Job with more completions than members.
+    pub has_later_completions: bool,
+    /// True if it is elastic and its controller can't be told a size.
+    pub is_sized_by_gate: bool,
     /// The role of each group's members, and how many of them the attempt needs to go on.
     groups: BTreeMap<String, (MemberRole, u32)>,
 }
@@ -46,7 +50,17 @@ impl Gang {
             (placement.group.to_string(), needs)
         });
         let has_idle_timeout = order.spec.idle_timeout.is_some();
-        Self { is_batch: framework == Framework::Batch, has_idle_timeout, groups: groups.collect() }
+        let is_batch = framework == Framework::Batch;
+        let job = order.spec.manifest.as_ref().filter(|_| is_batch);
+        let completions = job.and_then(|job| job.object()["spec"]["completions"].as_u64());
+        let members = order.placement.iter().map(|placement| u64::from(placement.members())).sum();
+        Self {
+            is_batch,
+            has_idle_timeout,
+            has_later_completions: completions > Some(members),
+            is_sized_by_gate: framework == Framework::Spark && order.spec.elastic().next().is_some(),
+            groups: groups.collect(),
+        }
     }
 
     /// Returns the role of a group's members. Groups without members at the launch are elastic.
@@ -57,6 +71,11 @@ impl Gang {
     /// Returns the role of a pod, or `None` if it is no member.
     pub(super) fn role_of(&self, pod: &Pod) -> Option<MemberRole> {
         group_of(pod).map(|group| self.role(group))
+    }
+
+    /// Returns true if a group's controller may create pods while the attempt runs, and replaces unscheduled ones.
+    pub(super) fn gets_later_pods(&self, group: &str) -> bool {
+        self.has_later_completions || self.role(group) != MemberRole::Essential
     }
 
     /// Returns how many members of a group the attempt needs to go on.

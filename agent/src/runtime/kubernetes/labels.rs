@@ -17,8 +17,12 @@ pub const GROUP: &str = "tidewater.dev/group";
 pub const ROLE: &str = "tidewater.dev/role";
 /// The cluster's name in Tidewater.
 pub const CLUSTER: &str = "tidewater.dev/cluster";
-/// The scheduling gate of executors that Spark requests by itself. It is removed once they have capacity.
+/// The scheduling gate at which pods wait for their nodes.
 pub const CAPACITY_GATE: &str = "tidewater.dev/capacity";
+/// The annotation with the only node that a pod may use.
+pub const PINNED_NODE: &str = "tidewater.dev/pinned-node";
+/// The annotation with the planned node of a pod that was released to use others too.
+pub const PREFERRED_NODE: &str = "tidewater.dev/preferred-node";
 /// Kubernetes' common label for the tool that manages an object.
 pub const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 /// The value of [`MANAGED_BY`] for Tidewater's objects.

@@ -12,6 +12,7 @@
 //! | `recovery`, `unattended` | attempts that a new runtime takes over, and orphaned objects; attempts of clusters without an agent |
 //! | `attempt`, `page` | an attempt's lifecycle; connections to its dashboard |
 //! | `shared` | the state that attempts share |
+//! | `assignment`, `refusal` | the nodes of gated pods; members that their nodes don't accept |
 //! | `verdict`, `waits` | the cause of an attempt's failure; what it waits for |
 //! | `ownership`, `progress`, `manifests` | the pods of an attempt; its progress by its objects; the layout of these objects |
 //! | `found` | the objects that a new runtime finds |
@@ -21,6 +22,7 @@
 //! | `departed`, `pod_wait`, `failure`, `gang`, `pods`, `kinds`, `labels`, `settings` | types and functions without state |
 
 mod api_client;
+mod assignment;
 mod attempt;
 mod departed;
 mod failure;
@@ -47,6 +49,7 @@ mod progress;
 mod protobuf;
 mod records;
 mod recovery;
+mod refusal;
 mod response_cache;
 mod settings;
 mod shared;

@@ -15,7 +15,8 @@ use tokio::sync::watch;
 use super::departed::DepartedPod;
 use super::incidents::Incidents;
 use super::kinds::Kind;
-use super::pods::{DEFAULT_CONTAINER, is_terminating, main_container, node_of, was_killed};
+use super::labels::{PINNED_NODE, PREFERRED_NODE};
+use super::pods::{DEFAULT_CONTAINER, has_gate, is_terminating, main_container, node_of, was_killed};
 use super::watching::ObservedState;
 
 /// The objects of one attempt.
@@ -166,6 +167,11 @@ impl ObservedObjects {
         self.lock().get(&attempt).is_some_and(|entry| !entry.objects.pods.is_empty())
     }
 
+    /// Returns whether a known pod of the attempt meets a condition.
+    pub(super) fn has_pod(&self, attempt: AttemptId, condition: impl Fn(&Pod) -> bool) -> bool {
+        self.lock().get(&attempt).is_some_and(|entry| entry.objects.pods.values().any(condition))
+    }
+
     /// Returns the attempt's pods that may still run although their objects are gone.
     pub(super) fn departed(&self, attempt: AttemptId) -> Vec<DepartedPod> {
         self.lock().get(&attempt).map(|entry| entry.departed.clone()).unwrap_or_default()
@@ -293,16 +299,23 @@ impl ObservedObjects {
     }
 }
 
-/// Returns a pod with only its names, labels, node, grace period, main container and status. The
-/// agent itself wrote the rest.
+/// Returns a pod with only its names, labels, node, gates, grace period, main container and status, and its affinity
+/// until it is released. The agent itself wrote the rest.
 pub(super) fn trimmed(mut pod: Pod) -> Pod {
     pod.metadata.managed_fields = None;
-    pod.metadata.annotations =
-        main_container(&pod).map(|main| [(DEFAULT_CONTAINER.to_owned(), main.to_owned())].into());
-    if let Some(spec) = pod.spec.take() {
-        let PodSpec { node_name, termination_grace_period_seconds, .. } = spec;
-        pod.spec = Some(PodSpec { node_name, termination_grace_period_seconds, ..PodSpec::default() });
-    }
+    let main = main_container(&pod).map(|main| (DEFAULT_CONTAINER.to_owned(), main.to_owned()));
+    let annotations = pod.metadata.annotations.take().into_iter().flatten();
+    let kept: BTreeMap<_, _> =
+        annotations.filter(|(key, _)| key == PINNED_NODE || key == PREFERRED_NODE).chain(main).collect();
+    pod.metadata.annotations = (!kept.is_empty()).then_some(kept);
+    let is_gated = has_gate(&pod);
+    pod.spec = pod.spec.map(|spec| PodSpec {
+        node_name: spec.node_name,
+        termination_grace_period_seconds: spec.termination_grace_period_seconds,
+        scheduling_gates: spec.scheduling_gates,
+        affinity: spec.affinity.filter(|_| is_gated),
+        ..PodSpec::default()
+    });
     pod
 }
 

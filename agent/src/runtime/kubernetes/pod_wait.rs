@@ -7,8 +7,8 @@ use protocol::incident::IncidentKind;
 
 use super::failure;
 use super::pods::{
-    GUARD_CONTAINER, conditions, containers, has_started, is_terminating, is_up, main_exit, name_of, node_of, phase,
-    was_gated,
+    GUARD_CONTAINER, conditions, containers, gates, has_started, is_terminating, is_up, main_exit, name_of, node_of,
+    phase, was_gated,
 };
 use crate::kube::NodeHealth;
 
@@ -109,7 +109,10 @@ pub(super) fn is_stuck(pod: &Pod) -> bool {
 
 fn for_scheduler(pod: &Pod) -> Option<PodWait> {
     let name = name_of(pod);
-    let Some(condition) = conditions(pod).find(|c| c.type_ == "PodScheduled" && c.status == "False") else {
+    // The condition outlasts the gates until the scheduler looks at the pod.
+    let is_outdated = was_gated(pod) && gates(pod).is_empty();
+    let Some(condition) = conditions(pod).find(|c| c.type_ == "PodScheduled" && c.status == "False" && !is_outdated)
+    else {
         let limit = Limit::of_class(Patience::Controller, FailureClass::Infrastructure);
         return node_of(pod).is_none().then(|| PodWait::new(format!("a node for pod {name}"), limit));
     };

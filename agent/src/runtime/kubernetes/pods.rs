@@ -1,9 +1,9 @@
 //! Reads the status of single pods. Pure.
 
-use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodCondition};
+use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodCondition, PodSchedulingGate};
 use protocol::kubernetes::is_extended;
 
-use super::labels::GROUP;
+use super::labels::{CAPACITY_GATE, GROUP, PINNED_NODE};
 
 /// The init container that copies the guard into a pod.
 pub(super) const GUARD_CONTAINER: &str = "tidewater-guard";
@@ -23,6 +23,36 @@ pub(super) fn group_of(pod: &Pod) -> Option<&str> {
 /// Returns the node to which the pod is bound.
 pub(super) fn node_of(pod: &Pod) -> Option<&str> {
     pod.spec.as_ref()?.node_name.as_deref()
+}
+
+/// Returns the value of an annotation.
+pub(super) fn annotation<'a>(pod: &'a Pod, key: &str) -> Option<&'a str> {
+    pod.metadata.annotations.as_ref()?.get(key).map(String::as_str)
+}
+
+/// Returns the only node that the pod may use.
+pub(super) fn pinned_node(pod: &Pod) -> Option<&str> {
+    annotation(pod, PINNED_NODE)
+}
+
+/// Returns the node to which the pod is bound, or else pinned.
+pub(super) fn destination(pod: &Pod) -> Option<&str> {
+    node_of(pod).or_else(|| pinned_node(pod))
+}
+
+/// Returns the pod's index in an Indexed Job.
+pub(super) fn completion_index(pod: &Pod) -> Option<usize> {
+    pod.metadata.labels.as_ref()?.get("batch.kubernetes.io/job-completion-index")?.parse().ok()
+}
+
+/// Returns the pod's scheduling gates.
+pub(super) fn gates(pod: &Pod) -> &[PodSchedulingGate] {
+    pod.spec.as_ref().and_then(|spec| spec.scheduling_gates.as_deref()).unwrap_or_default()
+}
+
+/// Returns whether the pod waits at Tidewater's scheduling gate.
+pub(super) fn has_gate(pod: &Pod) -> bool {
+    gates(pod).iter().any(|gate| gate.name == CAPACITY_GATE)
 }
 
 /// Returns the pod's phase.

@@ -7,9 +7,13 @@ use protocol::ids::ClusterName;
 use protocol::kubernetes::Toleration;
 use protocol::quic::Address;
 use protocol::sku::ModelRule;
+use protocol::workload::WorkloadSpec;
 
 use crate::kube::federation::FederationId;
 use crate::runtime::LOG_RETENTION;
+
+/// How long the scheduler may refuse a pod on its planned node. It retries after 1, 2 and 4 s if the cluster changes.
+const REFUSAL_PATIENCE: Duration = Duration::from_secs(8);
 
 /// When a node pulls a container's image (Kubernetes' `imagePullPolicy`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,8 +42,10 @@ impl PullPolicy {
 pub enum Pin {
     /// The cluster's scheduler uses these nodes if it can.
     Preferred,
-    /// The cluster's scheduler uses no other nodes.
+    /// Like [`Pin::Planned`], but no pod ever uses other nodes.
     Required,
+    /// Each pod gets its planned node. Replacements use others if that can't take them.
+    Planned,
 }
 
 /// Settings of the guards that end an attempt when its cluster is cut off from the coordinators.
@@ -127,7 +133,7 @@ impl KubernetesSettings {
             federation: FederationId::default(),
             own_namespace: "tidewater".to_owned(),
             make_namespaces: true,
-            pin: Pin::Preferred,
+            pin: Pin::Planned,
             pull_policy: None,
             guards: None,
             spark_service_account: "spark".to_owned(),
@@ -150,5 +156,15 @@ impl KubernetesSettings {
             look_every: Duration::from_secs(5),
             sweep_every: Duration::from_secs(60),
         }
+    }
+
+    /// Returns true if no pod of a workload may run outside its placement.
+    pub(super) fn requires_planned_nodes(&self, spec: &WorkloadSpec) -> bool {
+        spec.placement.pin || self.pin == Pin::Required
+    }
+
+    /// Returns how long the scheduler may refuse a pod on its planned node. That ends before the pod counts as stuck.
+    pub(super) fn refusal_patience(&self) -> Duration {
+        REFUSAL_PATIENCE.min(self.start_patience / 2)
     }
 }

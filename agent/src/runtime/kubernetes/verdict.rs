@@ -15,7 +15,7 @@ use super::gang::{Gang, MemberRole};
 use super::incidents::{Cause, MemberIncident};
 use super::nodes::NodeTroubles;
 use super::observed::AttemptObjects;
-use super::pods::{node_of, phase};
+use super::pods::{node_of, phase, pinned_node};
 use crate::kube::NodeHealth;
 
 /// The final state of an attempt, as far as it is known.
@@ -90,7 +90,11 @@ impl Evidence<'_> {
         let counts = |incident: &&MemberIncident| {
             self.gang.is_batch || (incident.cause == Cause::Disruption && incident.seen_at.elapsed() <= self.max_age)
         };
-        let gravest = self.objects.incidents.iter().rev().filter(counts).max_by_key(|incident| incident.cause);
+        // The gate deletes later completions that the scheduler refuses.
+        let was_recreated =
+            |pod: &Pod| self.gang.has_later_completions && node_of(pod).is_none() && pinned_node(pod).is_some();
+        let incidents = self.objects.incidents.iter().rev().filter(|incident| !was_recreated(&incident.pod));
+        let gravest = incidents.filter(counts).max_by_key(|incident| incident.cause);
         gravest.map(|incident| &incident.failure)
     }
 }

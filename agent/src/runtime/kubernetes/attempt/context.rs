@@ -34,6 +34,7 @@ pub(in crate::runtime::kubernetes) struct AttemptContext {
     /// The uids of the Secrets with the attempt's tokens by name, as far as this runtime knows
     /// them.
     secret_uids: Mutex<BTreeMap<String, String>>,
+    gate_error: Mutex<Option<RequestError>>,
 }
 
 /// Whether objects may still appear because a create request got no response.
@@ -60,7 +61,16 @@ impl AttemptContext {
     pub(in crate::runtime::kubernetes) fn new(shared: Arc<Shared>, attempt: AttemptId, handle: AttemptHandle) -> Self {
         let (late_objects, uses_claims) = (Mutex::new(LateObjects::None), AtomicBool::new(false));
         let was_taken_over = AtomicBool::new(false);
-        Self { shared, attempt, handle, late_objects, uses_claims, was_taken_over, secret_uids: Mutex::default() }
+        Self {
+            shared,
+            attempt,
+            handle,
+            late_objects,
+            uses_claims,
+            was_taken_over,
+            secret_uids: Mutex::default(),
+            gate_error: Mutex::default(),
+        }
     }
 
     pub(super) fn api(&self) -> &ApiClient {
@@ -82,6 +92,15 @@ impl AttemptContext {
     /// Returns whether resource claims allocate the attempt's devices.
     pub(super) fn uses_claims(&self) -> bool {
         self.uses_claims.load(Ordering::Acquire)
+    }
+
+    /// Notes why the API server does not let the gate release pods.
+    pub(super) fn set_gate_error(&self, error: Option<RequestError>) {
+        *self.gate_error.lock().expect("no holder of this lock panics") = error;
+    }
+
+    pub(super) fn gate_error(&self) -> Option<RequestError> {
+        self.gate_error.lock().expect("no holder of this lock panics").clone()
     }
 
     /// Notes that an earlier runtime launched the attempt.

@@ -14,8 +14,9 @@ use super::super::nodes::{INTERRUPTION_INTERVAL, NodeTroubles};
 use super::super::observed::{AttemptObjects, ObservedObject};
 use super::super::ownership::retain_own_pods;
 use super::super::pod_wait::Patience;
-use super::super::pods::{has_ended, node_of, phase};
+use super::super::pods::{group_of, has_ended, node_of, phase};
 use super::super::progress::{self, Progress};
+use super::super::refusal::{self, RefusalClock};
 use super::super::verdict::{Evidence, Verdict};
 use super::super::waits::{self, Wait};
 use super::context::AttemptContext;
@@ -35,6 +36,9 @@ const FIND_INTERVAL: Duration = Duration::from_secs(5);
 const GUARD_INTERVAL: Duration = Duration::from_secs(1);
 /// Changes within this time are handled together.
 const SETTLE_TIME: Duration = Duration::from_millis(20);
+/// How long after its launch an incomplete gang has no work to lose. A Spark driver may do much before it asks for
+/// executors.
+const FRESH_TIME: Duration = Duration::from_secs(120);
 
 /// Follows an attempt until it ends.
 pub(super) async fn follow(context: &AttemptContext, manifests: &Manifests, gang: &Gang) -> Verdict {
@@ -45,6 +49,8 @@ pub(super) async fn follow(context: &AttemptContext, manifests: &Manifests, gang
         gang,
         changes: context.shared.seen.changes(context.attempt),
         was_up: false,
+        began: Instant::now(),
+        refusals: RefusalClock::default(),
         clock: WaitClock::default(),
         last_report: None,
         last_find: Instant::now(),
@@ -67,6 +73,8 @@ struct Follower<'a> {
     changes: watch::Receiver<u64>,
     /// True once all members were up.
     was_up: bool,
+    began: Instant,
+    refusals: RefusalClock,
     clock: WaitClock,
     last_report: Option<Instant>,
     last_find: Instant,
@@ -97,6 +105,9 @@ impl Follower<'_> {
         if let Some(state) = evidence.interruption() {
             return Err(state.into());
         }
+        if !self.was_up {
+            pause = pause.min(self.check_refusals(&objects)?);
+        }
         match progress {
             Progress::Ended(failure) => return Err(evidence.judge(&failure)),
             Progress::Running if !self.was_up => match guards_without_lease(context, self.manifests, &objects) {
@@ -109,6 +120,27 @@ impl Follower<'_> {
             Progress::Running | Progress::Starting => {}
         }
         Ok(pause.min(self.wait(&evidence).await?))
+    }
+
+    /// Returns the time until a refused member ends the attempt. The error is the verdict once one does.
+    fn check_refusals(&mut self, objects: &AttemptObjects) -> Result<Duration, Verdict> {
+        let may_have_worked = self.context.was_taken_over()
+            || self.began.elapsed() > FRESH_TIME
+            || objects.pods.values().any(|pod| phase(pod) == "Succeeded");
+        let mut refused = refusal::refused_pods(objects);
+        if may_have_worked {
+            // The gate recreates the others.
+            refused.retain(|refused| group_of(refused.pod).is_some_and(|group| !self.gang.gets_later_pods(group)));
+        }
+        let times_left =
+            self.refusals.update(&refused, self.context.shared.settings.refusal_patience(), Instant::now());
+        match refused.iter().zip(times_left).min_by_key(|(_, left)| *left) {
+            Some((first, Duration::ZERO)) => {
+                Err(Verdict { was_stuck: true, ..refusal::failure(first, &refused).into() })
+            }
+            Some((_, left)) => Ok(left),
+            None => Ok(Duration::MAX),
+        }
     }
 
     /// Returns the troubles of the nodes whose members are at work, or have just ended the attempt.

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use super::super::api_client::ErrorKind;
 use super::super::failure::failed;
-use super::super::manifests::{Manifests, PodSecurity};
+use super::super::manifests::{Manifests, PodSecurity, can_follow_plan};
 use super::super::records::launch_context::LaunchContext;
 use super::super::records::{AttemptRecord, Launch};
 use super::context::AttemptContext;
@@ -34,12 +34,14 @@ pub(super) async fn launch(
         Ok(Framework::Spark) => spark::submitter(context).await?,
         _ => Default::default(),
     };
-    let placed = nodes::read(context, order).await?;
+    let follows_plan = can_follow_plan(&order.spec, &context.shared.settings);
+    let names = if follows_plan { nodes::needed(order, &context.shared.nodes) } else { nodes::all(order) };
+    let placed = nodes::read(context, names).await?;
     let gang_devices = devices::find(context, order, &placed).await?;
     let gang_nodes =
         nodes::of_gang(order, &placed, &gang_devices, &context.shared.settings.model_rules, &context.shared.nodes);
     let (guard_key, isolation) = (layout::new_guard_key(order)?, isolation::choose(context, order).await?);
-    let launch_context = LaunchContext { spark_by, gang_devices, gang_nodes, guard_key, isolation };
+    let launch_context = LaunchContext { spark_by, gang_devices, gang_nodes, guard_key, isolation, follows_plan };
     context.note_claims(&launch_context);
     let namespace = namespace::find(context, order.key.namespace.as_str()).await?;
     let mut rules = namespace::rules(context, order, namespace.as_ref()).await?;

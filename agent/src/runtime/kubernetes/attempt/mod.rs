@@ -5,8 +5,8 @@ mod confirm;
 mod context;
 mod devices;
 mod end;
-mod executors;
 mod follow;
+mod gate;
 mod inquiry;
 mod isolation;
 mod launch;
@@ -30,13 +30,11 @@ use std::time::Duration;
 
 use protocol::control::{AttemptState, LaunchOrder};
 use protocol::incident::NodeIncident;
-use protocol::workload::Framework;
 use tokio::sync::watch;
 
 use super::departed::DepartedPod;
 use super::gang::Gang;
 use super::records::launch_context::LaunchContext;
-use super::records::size::AttemptSize;
 use super::records::{AttemptRecord, Launch, Outcome};
 use super::verdict::Verdict;
 use crate::runtime::tokens::{self, AttemptTokens};
@@ -83,8 +81,8 @@ struct Ending {
 enum Start<'a> {
     /// They are created.
     Launch(&'a Launch),
-    /// An earlier runtime created them for this order, and left them at this size.
-    TakeOver(&'a LaunchOrder, LaunchContext, Option<AttemptSize>),
+    /// An earlier runtime created them for this order.
+    TakeOver(&'a LaunchOrder, LaunchContext),
 }
 
 /// Carries out the whole lifecycle of an attempt.
@@ -103,9 +101,7 @@ pub(super) async fn run(context: AttemptContext, origin: Origin) {
             confirm::add_vanished(&context, missing_pods).await;
             match (record.outcome, record.order) {
                 (Some(outcome), _) => Ending { outcome, grace_ms: END_GRACE_MS },
-                (None, Some(order)) => {
-                    Box::pin(live(&context, Start::TakeOver(&order, launch_context, record.size))).await
-                }
+                (None, Some(order)) => Box::pin(live(&context, Start::TakeOver(&order, launch_context))).await,
                 (None, None) => stopped_before_launch(&context),
             }
         }
@@ -181,14 +177,14 @@ async fn live(context: &AttemptContext, start: Start<'_>) -> Ending {
 
 /// Launches an attempt, or takes over its objects, and follows it until it ends.
 async fn launch_and_follow(context: &AttemptContext, start: Start<'_>) -> Verdict {
-    let (order, size) = match &start {
-        Start::Launch(launch) => (&launch.order, None),
-        Start::TakeOver(order, _, size) => (*order, size.clone()),
+    let order = match &start {
+        Start::Launch(launch) => &launch.order,
+        Start::TakeOver(order, _) => *order,
     };
     let mut tokens = AttemptTokens::of(order, context.shared.tokens.get().cloned(), tokens::random);
     let launched = match &start {
         Start::Launch(launch) => launch::launch(context, launch, &mut tokens).await,
-        Start::TakeOver(order, launch_context, _) => launch::take_over(context, order, launch_context).await,
+        Start::TakeOver(order, launch_context) => launch::take_over(context, order, launch_context).await,
     };
     let manifests = match launched {
         Ok(manifests) => manifests.once_created(),
@@ -196,17 +192,12 @@ async fn launch_and_follow(context: &AttemptContext, start: Start<'_>) -> Verdic
     };
     let gang = Gang::of(order);
     let secrets = TokenSecrets::of(context, &manifests);
-    let keep_size = async {
-        match manifests.framework == Framework::Spark && order.spec.elastic().next().is_some() {
-            true => Box::pin(executors::keep_size(context, order, size)).await,
-            false => resize::keep_size(context).await,
-        }
-    };
     tokio::select! {
         biased;
         verdict = follow::follow(context, &manifests, &gang) => verdict,
         never = tokens.refresh(&secrets) => match never {},
-        never = keep_size => match never {},
+        never = gate::run(context, order, &manifests, &gang) => match never {},
+        never = resize::keep_size(context), if !gang.is_sized_by_gate => match never {},
         never = confirm::follow_departed(context) => match never {},
     }
 }

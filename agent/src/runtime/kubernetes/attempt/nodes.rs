@@ -15,6 +15,7 @@ use serde::Deserialize;
 
 use super::super::api_client::RequestError;
 use super::super::failure::infrastructure;
+use super::super::gang::Gang;
 use super::super::nodes::ObservedNodes;
 use super::super::records::launch_context::{GangDevices, GangNodes, GroupNodes};
 use super::context::AttemptContext;
@@ -33,10 +34,26 @@ struct NodeList {
     items: Option<Vec<NodeObject>>,
 }
 
-/// Reads the nodes of an order.
-pub(super) async fn read(context: &AttemptContext, order: &LaunchOrder) -> Result<PlacedNodes, AttemptState> {
-    let shares = order.placement.iter().flat_map(|placement| &placement.nodes);
-    let names: BTreeSet<NodeName> = shares.map(|share| share.node.clone()).collect();
+/// Returns the nodes of an order.
+pub(super) fn all(order: &LaunchOrder) -> BTreeSet<NodeName> {
+    order.placement.iter().flat_map(|placement| &placement.nodes).map(|share| share.node.clone()).collect()
+}
+
+/// Returns the nodes to read for an attempt that follows its plan. Pods that never move need no selectors, only the
+/// names of their devices and a toleration for Arm.
+pub(super) fn needed(order: &LaunchOrder, observed: &ObservedNodes) -> BTreeSet<NodeName> {
+    let gang = Gang::of(order);
+    let mut names = all(order);
+    if gang.is_batch && !gang.has_later_completions {
+        names.retain(|name| observed.may_be_arm(name.as_str()));
+        let with_devices = order.placement.iter().filter(|placement| placement.each.gpu_milli > 0);
+        names.extend(with_devices.filter_map(|placement| Some(placement.nodes.first()?.node.clone())));
+    }
+    names
+}
+
+/// Reads these nodes.
+pub(super) async fn read(context: &AttemptContext, names: BTreeSet<NodeName>) -> Result<PlacedNodes, AttemptState> {
     let nodes =
         stream::iter(names).map(|name| async move { Ok(read_one(context, &name).await?.map(|node| (name, node))) });
     let nodes: Result<Vec<_>, AttemptState> = nodes.buffer_unordered(AT_ONCE).try_collect().await;

@@ -15,7 +15,7 @@ use super::super::kinds::Kind;
 use super::super::manifests::Manifests;
 use super::super::observed::AttemptObjects;
 use super::super::pod_wait::{Blame, Limit, Patience, has_pull_error};
-use super::super::pods::node_of;
+use super::super::pods::{has_gate, node_of};
 use super::super::progress;
 use super::super::waits::{Subject, Wait};
 use super::context::AttemptContext;
@@ -77,7 +77,14 @@ impl PodObstacles {
             }
             self.start.finish(found);
         }
+        let gate_error = context.gate_error();
         for wait in waits {
+            if let (Subject::Pod(pod), Some(error)) = (&wait.subject, &gate_error)
+                && objects.pods.get(pod).is_some_and(has_gate)
+            {
+                wait.waiting_for = format!("{}: the agent can't release it: {error}", wait.waiting_for);
+                wait.limit = Some(Limit::of_class(Patience::Error, FailureClass::Infrastructure));
+            }
             if let (Subject::MissingPods(_), Some(obstacle)) = (&wait.subject, &self.creation.found) {
                 wait.waiting_for = format!("{}: {}", wait.waiting_for, obstacle.message);
                 wait.limit = Some(Limit::of_class(Patience::Error, obstacle.class));

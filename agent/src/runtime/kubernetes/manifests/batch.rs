@@ -5,7 +5,7 @@
 //! of the gang's first group, whose ranks are their indexes, share a Job. Each member of a later
 //! group has a Job of its own with its rank.
 
-use protocol::control::GroupPlacement;
+use protocol::control::{GroupPlacement, NodeShare};
 use protocol::workload::{Rendezvous, RendezvousValue};
 use serde_json::{Value, json};
 
@@ -71,11 +71,19 @@ pub(super) fn objects(layout: &Layout<'_>) -> Result<FrameworkObjects, ManifestE
         let gpu_milli = placement.each.gpu_milli;
         let place = Rendezvous { members: world, host: &host, port: MASTER_PORT, gpu_milli, index_on_machine: 0 };
         let rendezvous = order.spec.rendezvous_variables(place);
+        let mut nodes = placement.nodes.iter().flat_map(|share| (0..share.members).map(|_| &share.node));
         for MemberJob { name: job, pods, member } in jobs {
             let env = environment(&rendezvous, group, member.as_ref());
             let (command, default_command) = (spec.command.clone(), DefaultCommand::Unknown("spec.batch.command"));
             let container = Container { name: "main", image, command, default_command, env };
-            let mut template = layout.template(placement, container)?;
+            // A member with a Job of its own needs no gate.
+            let own = nodes.next().filter(|_| layout.follows_plan && member.is_some()).map(|node| GroupPlacement {
+                group: placement.group.clone(),
+                each: placement.each,
+                sku: placement.sku.clone(),
+                nodes: vec![NodeShare { node: node.clone(), members: 1 }],
+            });
+            let mut template = layout.template(own.as_ref().unwrap_or(placement), container)?;
             if !alone {
                 template["spec"]["subdomain"] = json!(service);
             }

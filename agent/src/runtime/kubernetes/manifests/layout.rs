@@ -8,6 +8,7 @@ use protocol::ids::GroupName;
 use protocol::workload::Framework;
 use serde_json::{Value, json};
 
+use super::super::gang::Gang;
 use super::super::kinds::{Kind, Manifest};
 use super::super::records::launch_context::{GangDevices, GangNodes, Isolation, SparkSubmitter};
 use super::super::settings::KubernetesSettings;
@@ -58,6 +59,8 @@ pub struct Manifests {
     pub namespace: String,
     /// True if a person wrote the main object.
     pub is_given: bool,
+    /// True if each pod gets its planned node.
+    pub follows_plan: bool,
     /// The Secrets for the attempt's tokens, which are still empty. They are created first.
     pub tokens: Vec<Manifest>,
     /// The Secret with the token of its Ray cluster, if it has one.
@@ -112,6 +115,8 @@ pub(super) struct FrameworkObjects {
 /// The input of the layout.
 pub(super) struct Layout<'a> {
     pub order: &'a LaunchOrder,
+    pub gang: Gang,
+    pub follows_plan: bool,
     pub settings: &'a KubernetesSettings,
     pub spark_by: SparkSubmitter,
     pub devices: &'a GangDevices,

@@ -2,6 +2,7 @@
 //! byte for byte, so that an agent that was restarted knows what was created.
 
 mod batch;
+mod binding;
 mod claims;
 mod error;
 mod fields;
@@ -26,15 +27,18 @@ use protocol::control::LaunchOrder;
 use protocol::ids::GroupName;
 use protocol::workload::Framework;
 
+use super::gang::Gang;
 use super::kinds::Manifest;
 use super::labels::GROUP;
 use super::records::launch_context::LaunchContext;
 use super::settings::KubernetesSettings;
 use layout::{FrameworkObjects, Layout};
 
+pub(super) use binding::can_follow_plan;
 pub use error::ManifestError;
 pub(super) use grace::grace_seconds;
 pub use layout::{Guard, Manifests, NamespaceRules, PodSecurity};
+pub(super) use nodes::{PREFERRED, REQUIRED, node_term};
 pub(super) use resized_cluster::{pods_named_for_deletion, resized_cluster};
 pub(super) use spark::DRIVER_CONTAINER;
 pub(super) use tokens::{KEY as TOKEN_KEY, RAY_TOKEN, token_secret};
@@ -50,7 +54,19 @@ impl Manifests {
     ) -> Result<Self, ManifestError> {
         let LaunchContext { spark_by, gang_devices: devices, gang_nodes: nodes, isolation, .. } = launch_context;
         let (isolation, rules) = (isolation.as_ref(), rules.into());
-        let layout = Layout { order, settings, spark_by: *spark_by, devices, nodes, isolation, guard, rules: &rules };
+        let follows_plan = launch_context.follows_plan;
+        let layout = Layout {
+            order,
+            gang: Gang::of(order),
+            follows_plan,
+            settings,
+            spark_by: *spark_by,
+            devices,
+            nodes,
+            isolation,
+            guard,
+            rules: &rules,
+        };
         let framework = order.spec.framework()?;
         let FrameworkObjects { objects, samples } = match (&order.spec.manifest, framework) {
             (Some(manifest), _) => native::objects(&layout, framework, manifest),
@@ -64,6 +80,7 @@ impl Manifests {
         Ok(Manifests {
             framework,
             namespace: layout.namespace().to_owned(),
+            follows_plan,
             is_given: order.spec.manifest.is_some(),
             tokens: layout.token_secrets(),
             ray_token: layout.ray_token_secret(),

@@ -11,13 +11,13 @@ use protocol::workload::{Spread, is_fixed};
 use serde_json::{Value, json};
 
 use super::super::labels::{ATTEMPT, GROUP};
-use super::super::settings::Pin;
+use super::binding::Binding;
 use super::fields::{map, push};
 use super::layout::Layout;
 use crate::kube::GPU;
 
-pub(super) const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
-pub(super) const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
+pub(in crate::runtime::kubernetes) const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
+pub(in crate::runtime::kubernetes) const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 /// The annotations with which Karpenter and the Cluster Autoscaler leave a pod's node alone. One evicted member ends
 /// its whole gang.
 const KEEP_NODE: [(&str, &str); 2] =
@@ -27,14 +27,17 @@ const MAX_PREFERRED: usize = 512;
 
 /// Returns a term that selects a node. The label with its host name often differs from its name, and a
 /// selector of fields takes only one value.
-fn named(node: &NodeName) -> Value {
+pub(in crate::runtime::kubernetes) fn node_term(node: &str) -> Value {
     json!({"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]})
 }
 
 /// Makes pods with this affinity prefer these nodes to all others that they may use.
 pub(super) fn prefer_nodes<'a>(affinity: &mut Value, nodes: impl Iterator<Item = &'a NodeName>) {
     for node in nodes.take(MAX_PREFERRED) {
-        push(&mut affinity["nodeAffinity"][PREFERRED], [json!({"weight": 100, "preference": named(node)})]);
+        push(
+            &mut affinity["nodeAffinity"][PREFERRED],
+            [json!({"weight": 100, "preference": node_term(node.as_str())})],
+        );
     }
 }
 
@@ -55,11 +58,17 @@ impl Layout<'_> {
     pub(super) fn affinity(&self, placement: &GroupPlacement) -> Value {
         let mut affinity = json!({"nodeAffinity": {}});
         let nodes = placement.nodes.iter().map(|share| &share.node);
-        let terms: Vec<Value> = if self.order.spec.placement.pin || self.settings.pin == Pin::Required {
-            nodes.map(named).collect()
+        let binding = self.binding(placement);
+        let terms: Vec<Value> = if binding == Binding::Gate && !self.gang.gets_later_pods(placement.group.as_str()) {
+            // The gate pins every one of these pods.
+            vec![]
+        } else if matches!(binding, Binding::Template(_)) || self.settings.requires_planned_nodes(&self.order.spec) {
+            nodes.map(|node| node_term(node.as_str())).collect()
         } else {
-            prefer_nodes(&mut affinity, nodes);
-            // A preference only: the planner knows nothing of volumes that tie a pod to another zone.
+            if binding == Binding::Loose {
+                prefer_nodes(&mut affinity, nodes);
+            }
+            // A preference only: a volume may tie a pod to another zone.
             if let Some(zone) = self.zone_of_gang() {
                 let term = json!({"matchExpressions": [in_zones([zone])]});
                 // Scores are scaled to the best node that fits, so this counts fully once no planned node does.
@@ -104,7 +113,7 @@ impl Layout<'_> {
 
     /// Returns the terms for the nodes that the cluster's scheduler may use: the placement's, and those like them.
     fn equivalent_nodes(&self, placement: &GroupPlacement) -> Vec<Value> {
-        let by_name = placement.nodes.iter().map(|share| named(&share.node));
+        let by_name = placement.nodes.iter().map(|share| node_term(share.node.as_str()));
         let mut selectors = self.nodes.get(&placement.group).map_or(&[][..], |nodes| &nodes.selectors);
         if selectors.is_empty() {
             let needs_model = placement.sku.as_ref().is_some_and(|sku| sku.resource().is_none());
@@ -133,7 +142,7 @@ impl Layout<'_> {
             term
         };
         // The nodes that an elastic group gets later may have other labels.
-        let may_grow = self.order.spec.elastic().any(|(group, ..)| *group == placement.group);
+        let may_grow = self.is_elastic(placement);
         selectors.iter().map(term).chain(by_name.filter(|_| may_grow)).collect()
     }
 

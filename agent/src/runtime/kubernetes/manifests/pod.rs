@@ -162,6 +162,7 @@ impl Layout<'_> {
         self.mount_claims(&mut template);
         self.mount_shared_memory(&mut template, &self.main_resources(placement));
         keep_node(&mut template);
+        self.bind(&mut template, placement);
         self.set_priority(&mut template);
         self.set_scheduler(&mut template);
         self.set_grace_period(&mut template, placement);

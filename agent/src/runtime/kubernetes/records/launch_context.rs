@@ -21,6 +21,8 @@ pub(in crate::runtime::kubernetes) struct LaunchContext {
     /// How other pods are kept out. `None` for batch workloads, and for attempts that an earlier version
     /// launched.
     pub isolation: Option<Isolation>,
+    /// True if each pod gets its planned node. Otherwise the scheduler chooses.
+    pub follows_plan: bool,
 }
 
 /// How pods of other attempts are kept out of a Ray cluster or Spark application. A NetworkPolicy always

@@ -63,13 +63,18 @@ pub(super) struct AttemptRecord {
     #[serde(skip)]
     #[n(20, default)]
     pub gang_nodes: GangNodes,
+    /// True if each pod gets its planned node. Not critical: release 0.2.0 lets gated pods wait and can do all else,
+    /// and the gate still releases them if that release drops this field.
+    #[serde(skip)]
+    #[n(21, default)]
+    pub follows_plan: bool,
 }
 
 impl AttemptRecord {
     /// Creates the record of an attempt that is about to be launched.
     pub(super) fn of(launch: &Launch, context: &LaunchContext) -> Self {
         let Launch { number, order, devices } = launch;
-        let LaunchContext { spark_by, gang_devices, gang_nodes, guard_key, isolation } = context.clone();
+        let LaunchContext { spark_by, gang_devices, gang_nodes, guard_key, isolation, follows_plan } = context.clone();
         Self {
             attempt: order.attempt,
             order: Some(order.clone()),
@@ -83,13 +88,15 @@ impl AttemptRecord {
             departed: vec![],
             isolation,
             gang_nodes,
+            follows_plan,
         }
     }
 
     /// Creates the record of an attempt that ended without being launched.
     pub(super) fn without_order(attempt: AttemptId, outcome: &Outcome) -> Self {
         let (number, devices, outcome) = (CommandNumber(0), Devices::default(), Some(outcome.clone()));
-        let LaunchContext { spark_by, gang_devices, gang_nodes, guard_key, isolation } = LaunchContext::default();
+        let LaunchContext { spark_by, gang_devices, gang_nodes, guard_key, isolation, follows_plan } =
+            LaunchContext::default();
         let (order, size, departed) = (None, None, vec![]);
         Self {
             attempt,
@@ -104,6 +111,7 @@ impl AttemptRecord {
             departed,
             isolation,
             gang_nodes,
+            follows_plan,
         }
     }
 
@@ -115,6 +123,7 @@ impl AttemptRecord {
             gang_nodes: self.gang_nodes.clone(),
             guard_key: self.guard_key.clone(),
             isolation: self.isolation.clone(),
+            follows_plan: self.follows_plan,
         }
     }
 

@@ -14,7 +14,7 @@ use protocol::workload::is_fixed;
 use serde::Deserialize;
 
 use super::super::pod_wait::is_stuck;
-use super::super::pods::{group_of, is_terminating, is_up, name_of, node_of};
+use super::super::pods::{destination, group_of, is_terminating, is_up, name_of, node_of};
 use crate::cluster::{Assignment, KnownSize, MemberAssignment};
 
 /// The size of an attempt, as it is recorded.
@@ -176,7 +176,7 @@ fn is_same(one: &MemberAssignment, other: &MemberAssignment) -> bool {
 
 /// Pods of a group that nobody deletes.
 struct Workers<'a> {
-    /// The youngest first.
+    /// Those that are not bound first, then the youngest.
     pods: Vec<&'a Pod>,
     /// By node, the number of pods minus the number of members.
     surplus: BTreeMap<&'a str, i64>,
@@ -185,11 +185,13 @@ struct Workers<'a> {
 impl<'a> Workers<'a> {
     fn new(members: impl Iterator<Item = &'a MemberAssignment>, pods: impl Iterator<Item = &'a Pod>) -> Self {
         let mut pods: Vec<&Pod> = pods.collect();
-        pods.sort_by_key(|pod| (pod.metadata.creation_timestamp.as_ref().map(|at| at.0), name_of(pod)));
+        pods.sort_by_key(|pod| {
+            (node_of(pod).is_none(), pod.metadata.creation_timestamp.as_ref().map(|at| at.0), name_of(pod))
+        });
         pods.reverse();
         let mut surplus = BTreeMap::new();
         members.for_each(|member| *surplus.entry(member.node.as_str()).or_default() -= 1);
-        pods.iter().filter_map(|pod| node_of(pod)).for_each(|node| *surplus.entry(node).or_default() += 1);
+        pods.iter().filter_map(|pod| destination(pod)).for_each(|node| *surplus.entry(node).or_default() += 1);
         Self { pods, surplus }
     }
 
@@ -209,13 +211,13 @@ impl<'a> Workers<'a> {
         let nodes = leaving.map(|member| member.node.as_str()).filter(|node| self.has_surplus(node));
         for node in nodes.collect::<Vec<_>>() {
             if self.has_surplus(node)
-                && let Some(index) = self.pods.iter().position(|pod| node_of(pod) == Some(node))
+                && let Some(index) = self.pods.iter().position(|pod| destination(pod) == Some(node))
             {
                 taken.insert(self.take(index));
             }
         }
         while self.pods.len() > replicas {
-            let order = |pod: &Pod| match node_of(pod) {
+            let order = |pod: &Pod| match destination(pod) {
                 None => 0,
                 Some(node) if self.has_surplus(node) => 1,
                 Some(_) => 2,
@@ -228,7 +230,7 @@ impl<'a> Workers<'a> {
 
     fn take(&mut self, index: usize) -> String {
         let pod = self.pods.remove(index);
-        if let Some(surplus) = node_of(pod).and_then(|node| self.surplus.get_mut(node)) {
+        if let Some(surplus) = destination(pod).and_then(|node| self.surplus.get_mut(node)) {
             *surplus -= 1;
         }
         name_of(pod).to_owned()

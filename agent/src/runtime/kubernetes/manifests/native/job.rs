@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::super::super::kinds::{Kind, Manifest};
 use super::super::batch::{INDEX, MAX_JOB_NAME, failure_policy, sample};
 use super::super::error::ManifestError;
-use super::super::fields::{field_variable, remove};
+use super::super::fields::{field_variable, push, remove};
 use super::super::guard::DefaultCommand;
 use super::super::layout::{FrameworkObjects, Layout};
 use super::super::names::name;
@@ -41,6 +41,11 @@ pub(super) fn objects(layout: &Layout<'_>, mut object: Value) -> Result<Framewor
     spec["backoffLimit"] = json!(0);
     spec["podReplacementPolicy"] = json!("Failed");
     spec["podFailurePolicy"] = failure_policy();
+    if layout.follows_plan && layout.gang.has_later_completions {
+        // Lets the gate recreate a pod that the scheduler refuses. Such a pod has not run.
+        let unscheduled = json!({"type": "PodScheduled", "status": "False"});
+        push(&mut spec["podFailurePolicy"]["rules"], [json!({"action": "Ignore", "onPodConditions": [unscheduled]})]);
+    }
     let (member_name, env) = match is_counted {
         true => {
             // An index lets users select a pod's log.

@@ -32,6 +32,7 @@ impl Layout<'_> {
         merge(&mut template["metadata"]["labels"], pods["labels"].clone());
         merge(&mut template["metadata"]["annotations"], pods["annotations"].clone());
         keep_node(template);
+        self.bind(template, placement);
         self.apply_pod_security(template);
         if template["spec"]["priorityClassName"].is_null() {
             self.set_priority(template);

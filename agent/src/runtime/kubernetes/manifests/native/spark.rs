@@ -5,10 +5,9 @@ use protocol::workload::{WorkloadSpec, spark_container};
 use serde_json::{Value, json};
 
 use super::super::super::kinds::{Kind, Manifest};
-use super::super::super::labels::CAPACITY_GATE;
 use super::super::super::records::launch_context::SparkSubmitter;
 use super::super::error::ManifestError;
-use super::super::fields::{list, merge, push, remove};
+use super::super::fields::{list, map, merge, remove};
 use super::super::guard::DefaultCommand;
 use super::super::layout::{FrameworkObjects, Layout};
 use super::super::names::name;
@@ -73,9 +72,6 @@ fn limit_dynamic_allocation(layout: &Layout<'_>, spec: &mut Value, executors: &G
             false => spec["sparkConf"][format!("{PREFIX}.{name}")] = json!(count.to_string()),
         }
     }
-    if most > least {
-        push(&mut spec["executor"]["template"]["spec"]["schedulingGates"], [json!({"name": CAPACITY_GATE})]);
-    }
 }
 
 /// Adapts the driver's or the executors' part of the application, and returns its pod template. All
@@ -87,6 +83,12 @@ fn adapt_part(
     placement: &GroupPlacement,
     (container, image): (&str, &str),
 ) -> Result<Value, ManifestError> {
+    // The operator's webhook would replace the template's affinity with this one, and the planned node with it.
+    if layout.follows_plan
+        && let Some(affinity) = map(part).remove("affinity").filter(Value::is_object)
+    {
+        part["template"]["spec"]["affinity"] = affinity;
+    }
     let template = &mut part["template"];
     let containers = list(&mut template["spec"]["containers"]);
     if containers.is_empty() {

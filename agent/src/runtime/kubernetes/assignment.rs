@@ -1,0 +1,104 @@
+//! Decides which gated pods of a group are released, and to which nodes. Pure, and the same for all kinds of jobs.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::Pod;
+use protocol::control::GroupPlacement;
+use serde_json::{Value, json};
+
+use super::labels::{CAPACITY_GATE, PINNED_NODE, PREFERRED_NODE};
+use super::manifests::{PREFERRED, REQUIRED, node_term};
+use super::pods::{annotation, completion_index, gates, name_of, node_of, pinned_node};
+
+/// A pod that has passed the gate and still needs capacity.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Occupant<'a> {
+    /// The node to which it is bound.
+    pub bound: Option<&'a str>,
+    /// The node to which it was released.
+    pub assigned: Option<&'a str>,
+}
+
+impl<'a> Occupant<'a> {
+    pub(super) fn of(pod: &'a Pod) -> Self {
+        Self { bound: node_of(pod), assigned: pinned_node(pod).or_else(|| annotation(pod, PREFERRED_NODE)) }
+    }
+}
+
+/// Returns the waiting pods for which the placement has room, each with its node.
+pub(super) fn assign<'a>(
+    placement: &'a GroupPlacement,
+    occupants: &[Occupant<'_>],
+    mut waiting: Vec<&'a Pod>,
+) -> Vec<(&'a Pod, &'a str)> {
+    let by_rank: Vec<&str> =
+        placement.nodes.iter().flat_map(|share| (0..share.members).map(|_| share.node.as_str())).collect();
+    let mut free: BTreeMap<&str, u32> = BTreeMap::new();
+    by_rank.iter().for_each(|node| *free.entry(node).or_default() += 1);
+    let mut take = |node: &str| free.get_mut(node).filter(|free| **free > 0).map(|free| *free -= 1).is_some();
+
+    // A pod that landed outside the plan stands in for the member that it was released as.
+    let displaced: Vec<_> = occupants.iter().filter(|pod| !pod.bound.or(pod.assigned).is_some_and(&mut take)).collect();
+    for node in displaced.into_iter().filter_map(|pod| pod.assigned) {
+        take(node);
+    }
+
+    // Timestamps have whole seconds. Within one, the length puts `exec-9` before `exec-10`.
+    waiting.sort_by_key(|pod| {
+        let created = pod.metadata.creation_timestamp.as_ref().map(|at| at.0);
+        (completion_index(pod), created, name_of(pod).len(), name_of(pod))
+    });
+    waiting.truncate(by_rank.len().saturating_sub(occupants.len()));
+    let mut assigned = vec![];
+    let mut others = vec![];
+    for pod in waiting {
+        match completion_index(pod).map(|index| by_rank[index % by_rank.len()]) {
+            Some(node) if take(node) => assigned.push((pod, node)),
+            _ => others.push(pod),
+        }
+    }
+    assigned.extend(others.into_iter().zip(by_rank.into_iter().filter(|node| take(node))));
+    assigned
+}
+
+/// How a released pod is tied to its node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Tie {
+    /// It runs nowhere else.
+    Pinned,
+    /// It may use any node that its template allows.
+    Preferred,
+}
+
+/// Returns the merge patch that gives a pod its node and removes the gate. It applies only to this version of the pod.
+pub(super) fn release_patch(pod: &Pod, node: &str, tie: Tie) -> Value {
+    let own = json!(pod.spec.as_ref().and_then(|spec| spec.affinity.as_ref()?.node_affinity.as_ref()));
+    let items = |list: &Value| list.as_array().cloned().unwrap_or_default();
+    let term = node_term(node);
+    let (affinity, annotations) = match tie {
+        Tie::Pinned => {
+            let mut terms = items(&own[REQUIRED]["nodeSelectorTerms"]);
+            // The API server only allows appending to terms. An empty one matches no node, and must stay empty.
+            let has_conditions =
+                |own: &&mut Value| !own["matchExpressions"][0].is_null() || !own["matchFields"][0].is_null();
+            for own in terms.iter_mut().filter(has_conditions) {
+                own["matchFields"] = [items(&own["matchFields"]), items(&term["matchFields"])].concat().into();
+            }
+            if terms.is_empty() {
+                terms.push(term);
+            }
+            (json!({REQUIRED: {"nodeSelectorTerms": terms}}), json!({PINNED_NODE: node, PREFERRED_NODE: null}))
+        }
+        Tie::Preferred => {
+            let mut terms = items(&own[PREFERRED]);
+            terms.push(json!({"weight": 100, "preference": term}));
+            (json!({PREFERRED: terms}), json!({PINNED_NODE: null, PREFERRED_NODE: node}))
+        }
+    };
+    let other_gates: Vec<_> = gates(pod).iter().filter(|gate| gate.name != CAPACITY_GATE).collect();
+    let metadata = &pod.metadata;
+    json!({
+        "metadata": {"uid": metadata.uid, "resourceVersion": metadata.resource_version, "annotations": annotations},
+        "spec": {"schedulingGates": other_gates, "affinity": {"nodeAffinity": affinity}},
+    })
+}

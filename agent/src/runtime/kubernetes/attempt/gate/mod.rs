@@ -1,0 +1,246 @@
+//! Releases an attempt's pods from the scheduling gate, each to its planned node, and no more than are admitted.
+//!
+//! Only the leading agent releases pods. So the watch, together with the releases that it does not show yet, never
+//! counts too few. The pods themselves tell the next agent which nodes they were given.
+
+mod releases;
+mod surplus;
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Pod;
+use kube::Api;
+use kube::api::{DeleteParams, ListParams, Preconditions};
+use protocol::control::{GroupPlacement, LaunchOrder};
+use tokio::time::{Instant, sleep};
+
+use super::super::api_client::{ErrorKind, RequestError};
+use super::super::assignment::{Occupant, Tie, assign};
+use super::super::gang::Gang;
+use super::super::labels::attempt_selector;
+use super::super::manifests::Manifests;
+use super::super::observed::{AttemptObjects, trimmed};
+use super::super::ownership::retain_own_pods;
+use super::super::pods::{group_of, has_ended, has_gate, is_terminating, name_of, node_of};
+use super::super::refusal::{RefusalClock, RefusedPod, refused_pods};
+use super::context::AttemptContext;
+use crate::kube::Backoff;
+use releases::Releases;
+use surplus::Surplus;
+
+/// The shortest time between two steps. The first change after a quiet time is handled at once.
+const STEP_INTERVAL: Duration = Duration::from_millis(10);
+/// The time between two lists while the watch is catching up or members are leaving.
+const LIST_INTERVAL: Duration = Duration::from_millis(500);
+/// How long replacements are not pinned to a node that has refused a pod.
+const AVOID_TIME: Duration = Duration::from_secs(300);
+
+/// Runs the gate for as long as the attempt lives.
+pub(super) async fn run(
+    context: &AttemptContext,
+    order: &LaunchOrder,
+    manifests: &Manifests,
+    gang: &Gang,
+) -> Infallible {
+    let mut changes = context.shared.seen.changes(context.attempt);
+    let mut orders = context.handle.size.subscribe();
+    orders.mark_changed();
+    let mut gate = Gate {
+        context,
+        order,
+        manifests,
+        gang,
+        is_in_sync: !context.was_taken_over(),
+        releases: Releases::default(),
+        surplus: Surplus::default(),
+        refusals: RefusalClock::default(),
+        avoided: BTreeMap::new(),
+    };
+    let mut backoff = Backoff::new();
+    loop {
+        changes.borrow_and_update();
+        let mut pause = None;
+        if gate.has_work() {
+            // Boxed, because most attempts have no gate and need no memory for this.
+            let step = Box::pin(gate.step()).await;
+            context.set_gate_error(step.clone().err().filter(|error| error.kind() != ErrorKind::Transient));
+            match step {
+                Ok(next) => {
+                    backoff.reset();
+                    pause = Some(next);
+                }
+                Err(error) => {
+                    tracing::warn!(attempt = %context.attempt, %error, "pods can't be released or removed yet");
+                    backoff.wait().await;
+                    pause = Some(Duration::ZERO);
+                }
+            }
+            sleep(STEP_INTERVAL).await;
+        }
+        tokio::select! {
+            biased;
+            Ok(()) = orders.changed(), if gang.is_sized_by_gate => {
+                gate.surplus.ordered = orders.borrow_and_update().clone();
+            }
+            _ = changes.changed() => {}
+            () = sleep(pause.unwrap_or_default()), if pause.is_some() => {}
+        }
+    }
+}
+
+struct Gate<'a> {
+    context: &'a AttemptContext,
+    order: &'a LaunchOrder,
+    manifests: &'a Manifests,
+    gang: &'a Gang,
+    /// True once the watch shows all pods that earlier agents have released.
+    is_in_sync: bool,
+    releases: Releases,
+    surplus: Surplus,
+    refusals: RefusalClock,
+    /// The nodes that have refused a pod, and when.
+    avoided: BTreeMap<String, Instant>,
+}
+
+impl Gate<'_> {
+    fn has_work(&self) -> bool {
+        let needs_gate = |pod: &Pod| has_gate(pod) || RefusedPod::of(pod).is_some();
+        !self.releases.is_empty()
+            || (self.gang.is_sized_by_gate && self.surplus.has_work())
+            || self.context.shared.seen.has_pod(self.context.attempt, needs_gate)
+    }
+
+    /// Does what can be done now. Returns when to continue if nothing changes.
+    async fn step(&mut self) -> Result<Duration, RequestError> {
+        let context = self.context;
+        self.surplus.record(context).await?;
+        if !self.is_in_sync && !self.has_watch_caught_up().await? {
+            sleep(LIST_INTERVAL).await;
+            return Ok(Duration::ZERO);
+        }
+        self.is_in_sync = true;
+        let mut objects = context.shared.seen.objects(context.attempt);
+        retain_own_pods(self.manifests, &mut objects);
+        self.releases.forget_settled(&objects);
+        let pause = self.recreate_refused(&objects).await?;
+        // A release that is under way could still take the place of a member that is reported as gone.
+        if self.gang.is_sized_by_gate && self.surplus.has_work() && self.releases.is_empty() {
+            let mut admitted = self.list().await?;
+            admitted.retain(|_, pod| !has_gate(pod) && self.needs_capacity(pod));
+            self.surplus.remove(context, &self.pods(), admitted).await?;
+            if self.surplus.has_work() {
+                sleep(LIST_INTERVAL).await;
+            }
+        }
+        let size = context.shared.records.get(context.attempt).and_then(|record| record.size);
+        let resized = size.map(|size| size.applied_to(self.order));
+        for placement in &resized.as_ref().unwrap_or(self.order).placement {
+            self.admit(placement, &objects);
+        }
+        self.releases.send(context.api(), &self.pods()).await?;
+        Ok(pause)
+    }
+
+    fn pods(&self) -> Api<Pod> {
+        Api::namespaced(self.context.api().client(), &self.manifests.namespace)
+    }
+
+    /// Lists the attempt's own pods.
+    async fn list(&self) -> Result<BTreeMap<String, Pod>, RequestError> {
+        let pods = self.list_labelled().await?.into_iter().map(|pod| (name_of(&pod).to_owned(), trimmed(pod)));
+        let mut objects = self.context.shared.seen.objects(self.context.attempt);
+        objects.pods = pods.collect();
+        retain_own_pods(self.manifests, &mut objects);
+        Ok(objects.pods)
+    }
+
+    async fn list_labelled(&self) -> Result<Vec<Pod>, RequestError> {
+        Ok(self.context.api().pages(&self.pods(), &attempt_selector(self.context.attempt)).await?.0)
+    }
+
+    async fn has_watch_caught_up(&self) -> Result<bool, RequestError> {
+        let listed = self.list_labelled().await?;
+        let seen = self.context.shared.seen.objects(self.context.attempt).pods;
+        let mut released = listed.iter().filter(|pod| !has_gate(pod) && !has_ended(pod));
+        Ok(released.all(|pod| seen.get(name_of(pod)).is_some_and(|seen| !has_gate(seen))))
+    }
+
+    /// Returns true until a pod has ended. A deleted pod on a lost node never does, and must not block its replacement.
+    fn needs_capacity(&self, pod: &Pod) -> bool {
+        let is_stranded =
+            is_terminating(pod) && node_of(pod).is_none_or(|node| self.context.shared.nodes.is_lost(node));
+        !has_ended(pod) && !is_stranded
+    }
+
+    /// Returns true if pods of a group may use other nodes when theirs can't take them.
+    fn may_move(&self, group: &str) -> bool {
+        self.gang.gets_later_pods(group) && !self.context.shared.settings.requires_planned_nodes(&self.order.spec)
+    }
+
+    /// Chooses the pods of a group to release.
+    fn admit(&mut self, placement: &GroupPlacement, objects: &AttemptObjects) {
+        let group = placement.group.as_str();
+        let mut occupants = vec![];
+        let mut waiting = vec![];
+        for pod in objects.pods.values().filter(|pod| group_of(pod) == Some(group) && self.needs_capacity(pod)) {
+            match self.releases.node_of(pod) {
+                Some(node) => occupants.push(Occupant { bound: None, assigned: Some(node) }),
+                None if has_gate(pod) => waiting.push(pod),
+                None => occupants.push(Occupant::of(pod)),
+            }
+        }
+        for (pod, node) in assign(placement, &occupants, waiting) {
+            let is_unusable = self.avoided.contains_key(node) || self.context.shared.nodes.is_closed(node);
+            let is_loose = match self.manifests.follows_plan {
+                true => is_unusable && self.may_move(group),
+                // Only the templates of these groups say which other nodes will do.
+                false => self.gang.gets_later_pods(group),
+            };
+            self.releases.add(pod, node, if is_loose { Tie::Preferred } else { Tie::Pinned });
+        }
+    }
+
+    /// Deletes refused pods that their controller replaces, since a released pod can't be given another node. Returns
+    /// when to look again.
+    async fn recreate_refused(&mut self, objects: &AttemptObjects) -> Result<Duration, RequestError> {
+        let settings = &self.context.shared.settings;
+        let mut refused = refused_pods(objects);
+        refused.retain(|refused| group_of(refused.pod).is_some_and(|group| self.may_move(group)));
+        let now = Instant::now();
+        self.avoided.retain(|_, since| now - *since < AVOID_TIME);
+        // A gang that has nothing to lose is withdrawn before this, and gets a new plan.
+        let times_left = self.refusals.update(&refused, settings.refusal_patience() * 5 / 4, now);
+        let mut pause = settings.look_every;
+        for (refused, left) in refused.iter().zip(times_left) {
+            if !left.is_zero() {
+                pause = pause.min(left);
+                continue;
+            }
+            self.avoided.insert(refused.node.to_owned(), now);
+            if !refused.is_final() {
+                // It must stay if it was bound in the meantime.
+                let resource_version = refused.pod.metadata.resource_version.clone();
+                let unchanged = DeleteParams::default().preconditions(Preconditions { uid: None, resource_version });
+                delete_pod(self.context, &self.pods(), name_of(refused.pod), &unchanged).await?;
+            }
+        }
+        Ok(pause)
+    }
+}
+
+/// Deletes a pod, unless a precondition fails. The agent has the right to do so only by selector.
+async fn delete_pod(
+    context: &AttemptContext,
+    pods: &Api<Pod>,
+    name: &str,
+    parameters: &DeleteParams,
+) -> Result<(), RequestError> {
+    let this =
+        ListParams::default().labels(&attempt_selector(context.attempt)).fields(&format!("metadata.name={name}"));
+    match context.api().send(pods.delete_collection(parameters, &this)).await {
+        Err(error) if !error.is_conflict() => Err(error),
+        _ => Ok(()),
+    }
+}

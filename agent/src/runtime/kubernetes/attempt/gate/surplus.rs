@@ -1,0 +1,76 @@
+//! Resizes an attempt whose controller can't be told a size, such as a Spark driver with dynamic allocation. To grow,
+//! the gate admits more pods. To shrink, pods are deleted, and their replacements wait at the gate.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Pod;
+use kube::Api;
+use kube::api::DeleteParams;
+
+use super::super::super::api_client::RequestError;
+use super::super::super::manifests::grace_seconds;
+use super::super::super::pods::{is_terminating, node_of};
+use super::super::super::records::size::AttemptSize;
+use super::super::context::AttemptContext;
+use super::super::resize::report;
+use super::delete_pod;
+
+/// Progress towards the size that was ordered last.
+#[derive(Default)]
+pub(super) struct Surplus {
+    /// The last order until it is recorded.
+    pub ordered: Option<Arc<AttemptSize>>,
+    /// True if no more pods are admitted than the recorded size allows.
+    is_removed: bool,
+}
+
+impl Surplus {
+    pub(super) fn has_work(&self) -> bool {
+        self.ordered.is_some() || !self.is_removed
+    }
+
+    /// Records a new order, and reports that.
+    pub(super) async fn record(&mut self, context: &AttemptContext) -> Result<(), RequestError> {
+        let Some(ordered) = self.ordered.as_deref() else { return Ok(()) };
+        let size = |before: Option<&AttemptSize>| AttemptSize::after_order(ordered.clone(), before);
+        if context.shared.records.resize(context.attempt, size).await?.is_some() {
+            report(context, vec![], Some(ordered.number)).await;
+        }
+        *self = Self::default();
+        Ok(())
+    }
+
+    /// Deletes the admitted pods beyond the recorded size. Reports the leaving members once those are gone.
+    pub(super) async fn remove(
+        &mut self,
+        context: &AttemptContext,
+        pods: &Api<Pod>,
+        admitted: BTreeMap<String, Pod>,
+    ) -> Result<(), RequestError> {
+        let Some(size) = context.shared.records.get(context.attempt).and_then(|record| record.size) else {
+            self.is_removed = true;
+            return Ok(());
+        };
+        let targets = size.targets(&admitted, &BTreeSet::new());
+        let surplus: Vec<String> = targets.into_values().flat_map(|target| target.to_delete).collect();
+        let parameters = DeleteParams::default().grace_period(grace_seconds(size.grace_ms));
+        for name in &surplus {
+            if !admitted.get(name).is_some_and(is_terminating) {
+                delete_pod(context, pods, name, &parameters).await?;
+            }
+        }
+        let is_given_up = |node: &str| size.leaving.iter().any(|member| member.node.as_str() == node);
+        let is_leaving = |pod: &Pod| is_terminating(pod) && node_of(pod).is_some_and(is_given_up);
+        if !surplus.is_empty() || admitted.values().any(is_leaving) {
+            return Ok(());
+        }
+        if !size.leaving.is_empty() {
+            let done = AttemptSize { leaving: vec![], ..size.clone() };
+            context.shared.records.resize(context.attempt, |_| done.clone()).await?;
+            report(context, size.leaving.into_iter().map(|member| (member.group, member.rank)).collect(), None).await;
+        }
+        self.is_removed = true;
+        Ok(())
+    }
+}

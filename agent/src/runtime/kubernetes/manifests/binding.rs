@@ -1,0 +1,104 @@
+//! Decides how the pods of a group get to their planned nodes.
+
+use protocol::control::GroupPlacement;
+use protocol::ids::NodeName;
+use protocol::workload::{WorkloadSpec, pod_templates};
+use serde_json::{Value, json};
+
+use super::super::labels::{CAPACITY_GATE, PINNED_NODE};
+use super::super::settings::{KubernetesSettings, Pin};
+use super::fields::{list, map, remove};
+use super::layout::Layout;
+
+const DEFAULT_SCHEDULER: &str = "default-scheduler";
+/// The fields outside pod templates with which a manifest chooses a scheduler.
+const SCHEDULER_FIELDS: [&str; 4] = [
+    "/metadata/labels/ray.io~1scheduler-name",
+    "/spec/batchScheduler",
+    "/spec/driver/schedulerName",
+    "/spec/executor/schedulerName",
+];
+
+/// Returns true if each pod of a workload is to get its planned node. That takes a plan that the scheduler will accept.
+pub(in crate::runtime::kubernetes) fn can_follow_plan(spec: &WorkloadSpec, settings: &KubernetesSettings) -> bool {
+    let mut hints = settings.pod_labels.iter().chain(&settings.pod_annotations);
+    let hands_gangs_over = settings.scheduler.as_deref().is_some_and(is_other_scheduler)
+        || hints.any(|(_, value)| value.contains("{gang}") || value.contains("{size}"));
+    settings.pin != Pin::Preferred && !hands_gangs_over && !is_scheduled_by_others(spec) && !spec.has_unplanned_rules()
+}
+
+fn is_other_scheduler(name: &str) -> bool {
+    !name.is_empty() && name != DEFAULT_SCHEDULER
+}
+
+fn is_scheduled_by_others(spec: &WorkloadSpec) -> bool {
+    let object = spec.manifest.as_ref().map(|manifest| manifest.object()).unwrap_or_default();
+    let of_pods = pod_templates(&object).into_iter().map(|template| format!("{template}/spec/schedulerName"));
+    let fields = of_pods.chain(SCHEDULER_FIELDS.map(str::to_owned));
+    let given = object["spec"]["sparkConf"].as_object().into_iter().flatten();
+    let given = given.filter_map(|(key, value)| Some((key, value.as_str()?)));
+    let own = spec.spark.iter().flat_map(|spark| &spark.conf).map(|(key, value)| (key, value.as_str()));
+    fields.filter_map(|field| object.pointer(&field)?.as_str()).any(is_other_scheduler)
+        || given.chain(own).any(|(key, value)| match key.strip_prefix("spark.kubernetes.") {
+            // The driver does not own such executors, so the gate would never release them.
+            Some("allocation.pods.allocator") => value != "direct",
+            Some(key) => key.ends_with("scheduler.name") && is_other_scheduler(value),
+            None => false,
+        })
+}
+
+/// How the pods of a group get their nodes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Binding<'a> {
+    /// The scheduler chooses among the planned nodes and those like them.
+    Loose,
+    /// Their template names this node.
+    Template(&'a NodeName),
+    /// Each gets its node at the scheduling gate.
+    Gate,
+}
+
+impl Layout<'_> {
+    pub(super) fn binding<'p>(&self, placement: &'p GroupPlacement) -> Binding<'p> {
+        let spec = &self.order.spec;
+        // A template can't be changed, and later pods may need another node.
+        let may_move =
+            self.gang.gets_later_pods(placement.group.as_str()) && !self.settings.requires_planned_nodes(spec);
+        match &placement.nodes[..] {
+            _ if !self.follows_plan => Binding::Loose,
+            [only] if !may_move && !self.is_elastic(placement) => Binding::Template(&only.node),
+            _ => Binding::Gate,
+        }
+    }
+
+    pub(super) fn is_elastic(&self, placement: &GroupPlacement) -> bool {
+        self.order.spec.elastic().any(|(group, ..)| *group == placement.group)
+    }
+
+    /// Completes a template that has its affinity.
+    pub(super) fn bind(&self, template: &mut Value, placement: &GroupPlacement) {
+        let binding = self.binding(placement);
+        if let Binding::Template(node) = binding {
+            map(&mut template["metadata"]["annotations"]).insert(PINNED_NODE.to_owned(), json!(node));
+        } else if let Some(annotations) = template.pointer_mut("/metadata/annotations") {
+            remove(annotations, &[PINNED_NODE]);
+        }
+        if binding == Binding::Gate || (self.gang.is_sized_by_gate && self.is_elastic(placement)) {
+            let gates = list(&mut template["spec"]["schedulingGates"]);
+            gates.retain(|gate| gate["name"] != CAPACITY_GATE);
+            gates.push(json!({"name": CAPACITY_GATE}));
+        }
+        if binding != Binding::Loose {
+            leave_spread_to_plan(template);
+        }
+    }
+}
+
+/// Removes the options of spread constraints with which the scheduler would refuse a valid plan. A pinned pod has one
+/// domain, which is fewer than `minDomains`. With `nodeAffinityPolicy: Ignore`, the order of the pods would matter.
+fn leave_spread_to_plan(template: &mut Value) {
+    let constraints = template.pointer_mut("/spec/topologySpreadConstraints").and_then(Value::as_array_mut);
+    for constraint in constraints.into_iter().flatten().filter(|c| c["whenUnsatisfiable"] == "DoNotSchedule") {
+        remove(constraint, &["minDomains", "nodeAffinityPolicy"]);
+    }
+}

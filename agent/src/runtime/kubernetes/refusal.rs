@@ -1,0 +1,100 @@
+//! Recognises members that the scheduler or a kubelet does not accept on their planned nodes. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Pod;
+use protocol::control::AttemptState;
+use protocol::ids::NodeName;
+use protocol::incident::Refusal;
+use tokio::time::Instant;
+
+use super::failure::names_missing_object;
+use super::observed::AttemptObjects;
+use super::pods::{conditions, group_of, has_gate, is_terminating, name_of, node_of, phase, pinned_node};
+
+/// The most nodes that a failure names.
+const MAX_NODES: usize = 64;
+/// The most bytes of their names. Messages are cut at 1,000 characters, and the scheduler's words come last.
+const MAX_NODES_TEXT: usize = 700;
+/// Parts of the scheduler's messages about volumes that are still being provisioned.
+const PROVISIONING: [&str; 2] = ["unbound immediate PersistentVolumeClaims", "waiting for ephemeral volume controller"];
+
+/// A member that can't start on the node to which it is pinned.
+pub(super) struct RefusedPod<'a> {
+    pub pod: &'a Pod,
+    pub node: &'a str,
+    /// The words of the scheduler or the kubelet.
+    message: &'a str,
+}
+
+impl<'a> RefusedPod<'a> {
+    pub(super) fn of(pod: &'a Pod) -> Option<Self> {
+        let node = pinned_node(pod)?;
+        Some(Self { pod, node, message: by_kubelet(pod).or_else(|| by_scheduler(pod))? })
+    }
+
+    /// Returns true if its kubelet has rejected it. The scheduler would try again.
+    pub(super) fn is_final(&self) -> bool {
+        node_of(self.pod).is_some()
+    }
+}
+
+fn by_kubelet(pod: &Pod) -> Option<&str> {
+    let status = pod.status.as_ref().filter(|_| phase(pod) == "Failed")?;
+    let reason = status.reason.as_deref()?;
+    let is_rejected =
+        reason.starts_with("OutOf") || matches!(reason, "UnexpectedAdmissionError" | "NodeAffinity" | "NodePorts");
+    is_rejected.then(|| status.message.as_deref().unwrap_or(reason))
+}
+
+fn by_scheduler(pod: &Pod) -> Option<&str> {
+    let condition =
+        conditions(pod).find(|c| c.type_ == "PodScheduled" && c.reason.as_deref() == Some("Unschedulable"))?;
+    let message = condition.message.as_deref().unwrap_or_default();
+    let is_nominated = pod.status.as_ref()?.nominated_node_name.as_ref().is_some_and(|node| !node.is_empty());
+    let waits_for_object = names_missing_object(message) || PROVISIONING.iter().any(|text| message.contains(text));
+    (node_of(pod).is_none() && !is_terminating(pod) && !is_nominated && !waits_for_object).then_some(message)
+}
+
+/// Returns the refused members of an attempt.
+pub(super) fn refused_pods(objects: &AttemptObjects) -> Vec<RefusedPod<'_>> {
+    let members = || objects.pods.values().filter(|pod| group_of(pod).is_some() && !has_gate(pod));
+    let mut refused: Vec<_> = members().filter_map(RefusedPod::of).collect();
+    // The pod that an affinity asks for may be a member that is still on its way.
+    if members().any(|pod| node_of(pod).is_none() && !is_terminating(pod) && by_scheduler(pod).is_none()) {
+        refused.retain(|refused| !refused.message.contains("pod affinity rules"));
+    }
+    refused
+}
+
+/// Returns the final state of an attempt that is withdrawn because of `first`. It names the nodes of `all` too.
+pub(super) fn failure(first: &RefusedPod<'_>, all: &[RefusedPod<'_>]) -> AttemptState {
+    let others: BTreeSet<&str> = all.iter().map(|refused| refused.node).filter(|node| *node != first.node).collect();
+    let mut length = 0;
+    let names = [first.node].into_iter().chain(others).take(MAX_NODES).take_while(|node| {
+        length += node.len() + ", ".len();
+        length <= MAX_NODES_TEXT
+    });
+    Refusal { nodes: names.filter_map(|node| NodeName::new(node).ok()).collect() }.failure(first.message)
+}
+
+/// Measures how long pods have been refused.
+#[derive(Default)]
+pub(super) struct RefusalClock {
+    since: BTreeMap<String, Instant>,
+}
+
+impl RefusalClock {
+    /// Takes in the current refusals. Returns how much of `patience` each has left.
+    pub(super) fn update(&mut self, refused: &[RefusedPod<'_>], patience: Duration, now: Instant) -> Vec<Duration> {
+        let before = std::mem::take(&mut self.since);
+        let time_left = |refused: &RefusedPod<'_>| {
+            let name = name_of(refused.pod);
+            let since = before.get(name).copied().unwrap_or(now);
+            self.since.insert(name.to_owned(), since);
+            if refused.is_final() { Duration::ZERO } else { patience.saturating_sub(now - since) }
+        };
+        refused.iter().map(time_left).collect()
+    }
+}

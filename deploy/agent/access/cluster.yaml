@@ -74,6 +74,10 @@ rules:
   - apiGroups: [""]
     resources: [limitranges]
     verbs: [list]
+  # Checks whether the priority class of a manifest could evict other jobs.
+  - apiGroups: [scheduling.k8s.io]
+    resources: [priorityclasses]
+    verbs: [list]
   # Identifies a node by the token of its pod.
   - apiGroups: [authentication.k8s.io]
     resources: [tokenreviews]

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Namespace;
+use k8s_openapi::api::scheduling::v1::PriorityClass;
 use protocol::ids::NodeName;
 use serde_json::Value;
 
@@ -32,6 +33,8 @@ pub(super) struct LaunchCache {
     /// Whether the cluster has any resource slices. Kept only briefly: a driver that starts needs
     /// longer until the first gang comes to its devices.
     pub has_resource_slices: ResponseCache<(), bool>,
+    /// The cluster's priority classes.
+    pub priority_classes: ResponseCache<(), Arc<[PriorityClass]>>,
     /// Whether KubeRay accepts tokens for Ray.
     pub takes_ray_tokens: ResponseCache<(), bool>,
 }
@@ -43,6 +46,7 @@ impl LaunchCache {
             nodes: ResponseCache::new(MIN_AGE, MAX_AGE),
             accepted_pods: ResponseCache::new(MIN_AGE, MAX_AGE),
             has_resource_slices: ResponseCache::new(MIN_AGE, MIN_AGE),
+            priority_classes: ResponseCache::new(MIN_AGE, MIN_AGE),
             takes_ray_tokens: ResponseCache::new(MAX_AGE, MAX_AGE),
         }
     }

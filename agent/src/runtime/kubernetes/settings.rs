@@ -7,7 +7,7 @@ use protocol::ids::ClusterName;
 use protocol::kubernetes::Toleration;
 use protocol::quic::Address;
 use protocol::sku::ModelRule;
-use protocol::workload::WorkloadSpec;
+use protocol::workload::{Preemptible, WorkloadSpec};
 
 use crate::kube::federation::FederationId;
 use crate::runtime::LOG_RETENTION;
@@ -155,6 +155,14 @@ impl KubernetesSettings {
             kubelet_margin: Duration::from_secs(60),
             look_every: Duration::from_secs(5),
             sweep_every: Duration::from_secs(60),
+        }
+    }
+
+    /// Returns the priority class of such workloads. `None` is the cluster's default.
+    pub(super) fn priority_class_for(&self, preemptible: Preemptible) -> Option<&String> {
+        match preemptible {
+            Preemptible::Yes => self.priority_class.as_ref(),
+            Preemptible::No => self.non_preemptible_priority_class.as_ref().or(self.priority_class.as_ref()),
         }
     }
 

@@ -16,7 +16,7 @@ use super::super::manifests::{Manifests, PodSecurity, can_follow_plan};
 use super::super::records::launch_context::LaunchContext;
 use super::super::records::{AttemptRecord, Launch};
 use super::context::AttemptContext;
-use super::{devices, isolation, layout, namespace, nodes, objects, spark};
+use super::{devices, isolation, layout, namespace, nodes, objects, priority, spark};
 use crate::kube::Backoff;
 use crate::runtime::tokens::AttemptTokens;
 
@@ -45,11 +45,13 @@ pub(super) async fn launch(
     context.note_claims(&launch_context);
     let namespace = namespace::find(context, order.key.namespace.as_str()).await?;
     let mut rules = namespace::rules(context, order, namespace.as_ref()).await?;
+    rules.priority_classes = priority::substitutes(context, order).await?;
     let mut manifests = layout::lay_out(context, order, &launch_context, rules.clone()).await?;
     create_record(context, &AttemptRecord::of(launch, &launch_context)).await?;
     context.accept_guards(&launch_context);
     // The coordinators now know that the attempt has a record, and do not order it again.
     context.report(AttemptState::Accepted).await;
+    priority::report(context, &rules.priority_classes).await;
     if namespace.is_none() {
         namespace::create(context, &manifests.namespace, rules.security).await?;
     }

@@ -16,6 +16,7 @@ mod namespace;
 mod nodes;
 mod objects;
 mod obstacles;
+mod priority;
 mod quotas;
 mod resize;
 mod scope;

@@ -38,7 +38,7 @@ pub(super) async fn rules(
         Some("restricted") => PodSecurity::Restricted,
         _ => PodSecurity::Usual,
     };
-    Ok(NamespaceRules { security, defaulted: defaulted_resources(context, order).await? })
+    Ok(NamespaceRules { defaulted: defaulted_resources(context, order).await?, ..security.into() })
 }
 
 /// Returns true if an API server rejected a pod for the profile `restricted`.

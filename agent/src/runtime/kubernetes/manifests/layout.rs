@@ -13,6 +13,7 @@ use super::super::kinds::{Kind, Manifest};
 use super::super::records::launch_context::{GangDevices, GangNodes, Isolation, SparkSubmitter};
 use super::super::settings::KubernetesSettings;
 use super::error::ManifestError;
+use super::native::ClassSubstitutes;
 
 /// The requirements of a namespace on its pods (Kubernetes' Pod Security Standards).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -31,11 +32,13 @@ pub struct NamespaceRules {
     pub security: PodSecurity,
     /// The resources for which its LimitRanges have default requests.
     pub defaulted: Vec<String>,
+    /// The priority classes that the attempt may not use, with their substitutes.
+    pub priority_classes: ClassSubstitutes,
 }
 
 impl From<PodSecurity> for NamespaceRules {
     fn from(security: PodSecurity) -> Self {
-        Self { security, defaulted: vec![] }
+        Self { security, ..Self::default() }
     }
 }
 

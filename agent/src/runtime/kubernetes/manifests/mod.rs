@@ -38,6 +38,7 @@ pub(super) use binding::can_follow_plan;
 pub use error::ManifestError;
 pub(super) use grace::grace_seconds;
 pub use layout::{Guard, Manifests, NamespaceRules, PodSecurity};
+pub(super) use native::{ClassSubstitutes, priority_classes};
 pub(super) use nodes::{PREFERRED, REQUIRED, node_term};
 pub(super) use resized_cluster::{pods_named_for_deletion, resized_cluster};
 pub(super) use spark::DRIVER_CONTAINER;

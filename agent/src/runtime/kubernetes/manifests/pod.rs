@@ -3,7 +3,7 @@
 use protocol::control::GroupPlacement;
 use protocol::placement::all_members;
 use protocol::resources::{Gpus, Resources};
-use protocol::workload::{Framework, GRACE_VARIABLE, Preemptible, SecretUse};
+use protocol::workload::{Framework, GRACE_VARIABLE, SecretUse};
 use serde_json::{Value, json};
 
 use super::super::kinds::{Kind, Manifest};
@@ -184,12 +184,7 @@ impl Layout<'_> {
 
     /// Sets the priority class of a pod, if the settings have one for such workloads.
     pub(super) fn set_priority(&self, template: &mut Value) {
-        let settings = self.settings;
-        let class = match self.order.spec.preemptible {
-            Preemptible::Yes => settings.priority_class.as_ref(),
-            Preemptible::No => settings.non_preemptible_priority_class.as_ref().or(settings.priority_class.as_ref()),
-        };
-        if let Some(class) = class {
+        if let Some(class) = self.settings.priority_class_for(self.order.spec.preemptible) {
             template["spec"]["priorityClassName"] = json!(class);
         }
     }

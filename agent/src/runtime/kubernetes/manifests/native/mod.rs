@@ -10,12 +10,13 @@
 //! | `RayJob` | submission once, replicas, deletion of the cluster at the end, a submitter with our labels | `suspend`, `managedBy`, its time to live and deletion strategy |
 //! | `SparkApplication` | `restartPolicy: Never`, the driver's name, instances, templates with the above | `suspend`, its time to live and retries |
 //!
-//! Existing priority classes, service accounts, node selectors and security contexts stay.
+//! Existing service accounts, node selectors and security contexts stay. So do priority classes that evict no job.
 
 mod companions;
 mod job;
 mod metadata;
 mod pod;
+mod priority;
 mod ray;
 mod spark;
 #[cfg(test)]
@@ -27,6 +28,7 @@ use super::error::ManifestError;
 use super::fields::remove_nulls;
 use super::layout::{FrameworkObjects, Layout};
 
+pub(in crate::runtime::kubernetes) use priority::{ClassSubstitutes, priority_classes};
 pub(super) use spark::driver_account;
 
 /// Lays out an object that was handed in.
@@ -37,6 +39,7 @@ pub(super) fn objects(
 ) -> Result<FrameworkObjects, ManifestError> {
     let mut object = manifest.object();
     layout.use_own_config_maps(&mut object);
+    priority::replace_classes(&mut object, &layout.rules.priority_classes);
     let mut made = match framework {
         Framework::Batch => job::objects(layout, object),
         Framework::Ray => ray::objects(layout, object),

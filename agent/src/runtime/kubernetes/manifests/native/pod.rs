@@ -10,6 +10,7 @@ use super::super::fields::{list, map, member_variable, merge, push, remove};
 use super::super::guard::DefaultCommand;
 use super::super::layout::{Layout, PodSecurity};
 use super::super::nodes::{PREFERRED, REQUIRED, keep_node};
+use super::priority::note_replaced;
 
 impl Layout<'_> {
     /// Makes a template one of a group's pods. `default` is the command of the first container if
@@ -34,6 +35,7 @@ impl Layout<'_> {
         keep_node(template);
         self.bind(template, placement);
         self.apply_pod_security(template);
+        note_replaced(template, &self.rules.priority_classes);
         if template["spec"]["priorityClassName"].is_null() {
             self.set_priority(template);
         }

@@ -80,6 +80,9 @@ pub(super) fn objects(layout: &Layout<'_>, mut object: Value) -> Result<Framewor
             own["spec"]["restartPolicy"] = json!("Never");
             push(&mut own["spec"]["tolerations"], layout.tolerations(None));
             keep_node(own);
+            if own["spec"]["priorityClassName"].is_null() {
+                layout.set_priority(own);
+            }
             if own["spec"]["containers"][0]["image"] == image.as_str()
                 && own["spec"]["affinity"].is_null()
                 && own["spec"]["nodeSelector"].is_null()

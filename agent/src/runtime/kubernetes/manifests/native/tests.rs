@@ -236,7 +236,7 @@ fn limit_range_overrides_only_default_requests() {
     let mut object = job();
     object["spec"]["template"]["metadata"]["annotations"] = json!({DEFAULT_REQUESTS_ANNOTATION: "cpu"});
     let order = ordered(object, &[("workers", &[("n1", 2)])]);
-    let rules = NamespaceRules { security: PodSecurity::Usual, defaulted: vec!["cpu".into(), "memory".into()] };
+    let rules = NamespaceRules { defaulted: vec!["cpu".into(), "memory".into()], ..PodSecurity::Usual.into() };
     let made = Manifests::of(&order, &settings(), &submitted_by(SparkSubmitter::Operator), None, rules).unwrap();
     let requests = &made.samples[0].object["spec"]["containers"][0]["resources"]["requests"];
     assert!(requests["cpu"].is_null() && requests["memory"] == "2Gi", "{requests}");

@@ -16,6 +16,7 @@ mod runtime;
 mod runtime_causes;
 mod runtime_crashes;
 mod runtime_ends;
+mod runtime_gate;
 mod runtime_operators;
 mod runtime_sizes;
 mod runtime_storms;
@@ -46,6 +47,8 @@ const TESTS: &[(&str, Test)] = &[
     ("runtime_causes::verdict_considers_all_members_and_nodes", |b| Box::pin(runtime_causes::causes(b))),
     ("runtime_causes::notices_start_the_grace_period", |b| Box::pin(runtime_causes::notices(b))),
     ("runtime_waits::waits_are_reported_and_limited", |b| Box::pin(runtime_waits::waits(b))),
+    (LANDING, |b| Box::pin(runtime_gate::landing(b))),
+    ("runtime_gate::refused_pods_are_withdrawn_or_recreated", |b| Box::pin(runtime_gate::refusals(b))),
     (RAY_WAITS, |b| Box::pin(runtime_waits::of_ray(b))),
     ("tokens::secrets_are_created_refreshed_and_deleted", |b| Box::pin(tokens::tokens(b))),
     ("runtime_crashes::attempts_run_once_despite_api_server_crash", |b| Box::pin(runtime_crashes::api_server(b))),
@@ -59,6 +62,7 @@ const TESTS: &[(&str, Test)] = &[
 const OPERATORS: &str = "runtime_operators::crds_accept_generated_objects";
 const ELASTIC: &str = "runtime_sizes::elastic_ray_cluster_grows_and_shrinks";
 const RAY_WAITS: &str = "runtime_waits::ray_waits_are_reported_and_limited";
+const LANDING: &str = "runtime_gate::pods_land_on_planned_nodes";
 const KILLED: &str = "runtime_crashes::agent_crash_never_duplicates_objects";
 
 fn main() -> ExitCode {
@@ -81,7 +85,7 @@ fn main() -> ExitCode {
         let (mut binaries, mut lack) = (binaries.clone(), lack.clone());
         let missing = binaries
             .as_deref()
-            .filter(|_| [OPERATORS, ELASTIC, RAY_WAITS, KILLED].contains(name))
+            .filter(|_| [OPERATORS, ELASTIC, RAY_WAITS, LANDING, KILLED].contains(name))
             .map(Binaries::operators_resources);
         if let Some(Err(missing)) =
             missing.filter(|found| found.as_ref().is_err_and(|error| error.is_missing_prerequisite()))

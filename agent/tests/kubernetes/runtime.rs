@@ -321,11 +321,10 @@ async fn a_quota_of_pods(client: &Client) -> anyhow::Result<()> {
 
 async fn a_node_that_there_is_not(client: &Client) -> anyhow::Result<()> {
     let order = order(14, "large", 1, 9)?;
-    let settings = KubernetesSettings { start_patience: Duration::from_secs(3), ..settings(&[]) };
+    let settings = KubernetesSettings { start_patience: Duration::from_secs(8), ..settings(&[]) };
     let mut running = Running::new(client.clone(), settings);
     running.runtime.recover().await?;
     running.start(&order).await?;
-    // The other node has the labels of another cloud, which the pod does not select.
     let says = |state: &AttemptState| matches!(state, AttemptState::Starting { waiting_for } if waiting_for.contains("0/2 nodes are available: 1 Insufficient nvidia.com/gpu"));
     running.until(order.attempt, "the scheduler's word is told", says).await?;
     running.fails(client, &order, FailureClass::Capacity, "Insufficient nvidia.com/gpu").await

@@ -79,7 +79,12 @@ pub async fn refusals(binaries: Arc<Binaries>) -> anyhow::Result<()> {
     let mut running = Running::new(weather, settings(&[("runs-for", "1s")]));
     running.runtime.recover().await?;
     let orders = (0..ATTEMPTS).map(|n| order(200 + n, "storm", 1 + n as u32 % 2, 1));
-    let orders: Vec<_> = orders.collect::<anyhow::Result<_>>()?;
+    let mut orders: Vec<_> = orders.collect::<anyhow::Result<_>>()?;
+    // One member on each node, so that the gate's patches meet errors too.
+    for (n, order) in orders.iter_mut().enumerate() {
+        let share = |rank| serde_json::json!({"node": format!("gpu-{}", (n + rank) % 4), "members": 1});
+        order.placement[0].nodes = serde_json::from_value((0..=n % 2).map(share).collect())?;
+    }
     for order in &orders {
         running.start(order).await?;
     }

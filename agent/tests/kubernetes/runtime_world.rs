@@ -67,12 +67,14 @@ pub fn settings_of(number: u128, annotations: &[(&str, &str)]) -> anyhow::Result
     Ok(KubernetesSettings { cluster: ClusterName::new(format!("eu-{number}"))?, ..settings(annotations) })
 }
 
-/// Returns the first attempt of workload `uid`: a batch gang of `members` with `gpus` each.
+/// Returns the first attempt of workload `uid`: a batch gang of `members` with `gpus` each, packed from `gpu-0` on.
 pub fn order(uid: u128, namespace: &str, members: u32, gpus: u32) -> anyhow::Result<LaunchOrder> {
     let attempt = AttemptId { workload: Uid(uid), number: AttemptNumber(1) };
     let group = json!({"name": "workers", "count": members, "cpu": "1", "memory": "1Gi", "gpus": gpus});
     let each = json!({"cpuMilli": 1000, "memoryMib": 1024, "gpuMilli": gpus * 1000});
-    let nodes = json!([{"node": "gpu-0", "members": members}]);
+    let per_node = 8_u32.checked_div(gpus).unwrap_or(members).max(1);
+    let share = |n: u32| json!({"node": format!("gpu-{n}"), "members": per_node.min(members - n * per_node)});
+    let nodes: Value = (0..members.div_ceil(per_node)).map(share).collect();
     let sku = if gpus > 0 { json!("H100") } else { Value::Null };
     Ok(serde_json::from_value(json!({
         "attempt": attempt,

@@ -4,6 +4,7 @@ mod api_errors;
 mod api_server;
 mod failure_classes;
 mod federations;
+mod gate;
 mod late_waits;
 mod lost_nodes;
 mod namespaces;

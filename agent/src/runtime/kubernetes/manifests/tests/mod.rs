@@ -1,5 +1,6 @@
 //! Snapshots of the objects of each framework, and tests of rules that no snapshot shows.
 
+mod binding;
 mod isolation;
 mod memory;
 mod nodes;

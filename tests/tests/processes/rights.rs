@@ -447,7 +447,9 @@ impl Scenario<'_> {
 
     /// Creates a pod of a Spark application, as its operator or driver would, and returns it.
     fn spark_pod(&self, namespace: &str, role: &str, owner: &Value) -> anyhow::Result<Value> {
-        let (name, mut pod) = (format!("s-{role}"), self.one(SPARK, namespace)?["spec"][role]["template"].take());
+        let mut part = self.one(SPARK, namespace)?["spec"][role].take();
+        let name = part["podName"].as_str().map_or_else(|| format!("s-{role}"), str::to_owned);
+        let mut pod = part["template"].take();
         (pod["apiVersion"], pod["kind"]) = (json!("v1"), json!("Pod"));
         pod["metadata"] = json!({
             "name": name, "namespace": namespace, "labels": pod["metadata"]["labels"], "ownerReferences": [controller(owner)],

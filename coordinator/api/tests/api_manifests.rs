@@ -1,6 +1,7 @@
 //! Kubernetes manifests over HTTP: the API takes the files that the CLI takes, and completes them.
 
 use api::Settings;
+use coordinator::handle::Consistency;
 use engine::level::Level;
 use engine::state::State;
 use serde_json::Value;
@@ -19,10 +20,22 @@ spec:
       volumes: [{name: v, configMap: {name: code, defaultMode: 0400}}]
 ";
 const CONFIG_MAP: &str = "---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: code}\ndata: {a.py: print(1)}\n";
+/// Continues [`JOB`] with a claim for two GPUs, and its template.
+const CLAIM: &str = "      resourceClaims: [{name: gpus, resourceClaimTemplateName: two}]
+---
+apiVersion: resource.k8s.io/v1beta1
+kind: ResourceClaimTemplate
+metadata: {name: two}
+spec: {spec: {devices: {requests: [{name: r, deviceClassName: gpu.nvidia.com, count: 2}]}}}
+";
 
 fn latest() -> Core {
+    at_level(Level::LATEST)
+}
+
+fn at_level(level: Level) -> Core {
     let mut state = State::default();
-    state.level = Level::LATEST;
+    state.level = level;
     Core::start_with(state)
 }
 
@@ -119,4 +132,33 @@ async fn gpu_model_in_fleet_is_known() {
     assert_eq!(api.post_yaml(&wanted).await.json()["spec"]["batch"]["groups"][0]["gpu"][0], "Z9000");
     assert_eq!(api.get("/capacity?sku=z9000").await.json()["rows"][0]["sku"], "Z9000");
     assert_eq!(core.place().await, 1);
+}
+
+#[tokio::test]
+async fn level_6_accepts_rules_but_no_claims() {
+    let core = at_level(Level(6));
+    let api = serve(&core, Settings::default()).await;
+    let message = api.post_yaml(&format!("{JOB}{CLAIM}")).await.failure(422, "Invalid");
+    assert!(message.contains("tidewater upgrade finish"), "{message}");
+    let job = format!("{JOB}      runtimeClassName: kata\n    metadata: {{labels: {{app: a}}}}\n");
+    let list = format!("{}---\n{}", job.replace("name: j", "name: k"), job.replace("name: j", "name: l"));
+    for body in [job, list] {
+        let answer = api.post_yaml(&body).await;
+        assert_eq!(answer.code, 201, "{}", answer.body);
+    }
+}
+
+#[tokio::test]
+async fn exported_claim_template_still_counts() {
+    let core = latest();
+    let api = serve(&core, Settings::default()).await;
+    let mut copy = api.post_yaml(&format!("{JOB}{CLAIM}")).await.json();
+    copy["metadata"] = serde_json::json!({"name": "k"});
+    assert_eq!(api.ask("POST", WORKLOADS, &[JSON], &copy.to_string()).await.code, 201);
+    let gpus = core.handle.read(Consistency::Linearizable, |view| {
+        view.state.workloads.values().map(|workload| workload.spec.gang()[0].each.gpu_milli).collect::<Vec<_>>()
+    });
+    assert_eq!(gpus.await.unwrap(), [2000, 2000]);
+    copy["spec"]["objects"][0]["digest"] = "unknown".into();
+    api.ask("POST", WORKLOADS, &[JSON], &copy.to_string()).await.failure(422, "Invalid");
 }

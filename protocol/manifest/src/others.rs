@@ -1,10 +1,12 @@
-//! The objects of a file that are no jobs. ConfigMaps and Services go with the jobs that refer to
-//! them. For all others, the author is told what to do.
+//! The objects of a file that are no jobs. ConfigMaps, Services and ResourceClaimTemplates go with the jobs that
+//! refer to them. For all others, the author is told what to do.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::ids::Namespace;
-use protocol::workload::{Companion, CompanionKind, SpecError, pod_templates, visit_config_maps};
+use protocol::workload::{
+    Companion, CompanionKind, SpecError, WorkloadSpec, pod_templates, visit_claim_templates, visit_config_maps,
+};
 use serde_json::Value;
 
 use crate::check;
@@ -71,7 +73,8 @@ impl Others {
             let problem = format!("it is {kind:?}, and no other object is a job. {}", ADVICE[5].1);
             self.without_job = object.locate([SpecError { field: "kind".into(), problem }]).pop();
         }
-        let is_companion = matches!(kind, "ConfigMap" | "Service") && value["apiVersion"] == "v1";
+        let is_companion =
+            kind == "ResourceClaimTemplate" || (matches!(kind, "ConfigMap" | "Service") && value["apiVersion"] == "v1");
         let (companion, advice) = match is_companion.then(|| Companion::new(&value)) {
             Some(Ok(companion)) => (Some(companion), format!("no job refers to it; {OTHER_ADVICE}")),
             Some(Err(why)) => (None, format!("{why}; {OTHER_ADVICE}")),
@@ -82,7 +85,8 @@ impl Others {
         let selector = labels(&value["spec"]["selector"]);
         if let Some(companion) = &companion {
             let errors = check::companion_problems(&value);
-            if !errors.is_empty() {
+            // A claim template is checked with the jobs that use it.
+            if !errors.is_empty() && !companion.is_claim_template() {
                 return Err(object.locate(errors));
             }
             let namespace = value["metadata"]["namespace"].as_str().unwrap_or(default.as_str());
@@ -123,6 +127,12 @@ impl Others {
             }
             let errors = spec.problems().into_iter();
             problems.extend(errors.map(|error| Problem { what: error.problem, ..place.clone() }));
+            if spec.objects.iter().any(Companion::is_claim_template) {
+                problems.extend(
+                    check::problems(spec).iter().map(|error| Problem { what: describe(error, spec), ..place.clone() }),
+                );
+                spec.read_pods(&entry.workload.metadata.name);
+            }
         }
         let Some(first) = entries.first_mut() else { return self.without_job.into_iter().collect() };
         let mut unused = self.all.iter().filter(|other| !other.is_used);
@@ -133,14 +143,19 @@ impl Others {
         problems
     }
 
-    /// Returns the ConfigMaps that a job names, and the Services for its subdomain or its pods.
+    /// Returns the objects that a job names, and the Services for its subdomain or its pods.
     fn referred_to_by(&self, entry: &Entry) -> BTreeSet<usize> {
         let (metadata, mut found) = (&entry.workload.metadata, BTreeSet::new());
+        let namespace = metadata.namespace.as_ref().map_or("", Namespace::as_str);
+        let named = |kind, name: &str| self.by_name.get(&(namespace.to_owned(), kind, name.to_owned())).copied();
+        let mut add_claim = |name: &mut String| found.extend(named(CompanionKind::ResourceClaimTemplate, name));
+        if let Some(template) = &entry.workload.spec.pod_template {
+            visit_claim_templates(&mut template.object(), &mut add_claim);
+        }
         let Some(mut manifest) = entry.workload.spec.manifest.as_ref().map(|manifest| manifest.object()) else {
             return found;
         };
-        let namespace = metadata.namespace.as_ref().map_or("", Namespace::as_str);
-        let named = |kind, name: &str| self.by_name.get(&(namespace.to_owned(), kind, name.to_owned())).copied();
+        visit_claim_templates(&mut manifest, &mut add_claim);
         visit_config_maps(&mut manifest, &mut |name| found.extend(named(CompanionKind::ConfigMap, name)));
         let templates = pod_templates(&manifest);
         let templates = || templates.iter().filter_map(|pointer| manifest.pointer(pointer));
@@ -157,6 +172,16 @@ impl Others {
         }
         found
     }
+}
+
+/// Describes an error for the author of a file, who knows an object by its name, not by its index in `spec.objects`.
+fn describe(error: &SpecError, spec: &WorkloadSpec) -> String {
+    let in_object = spec.objects.iter().enumerate().find_map(|(index, object)| {
+        let field = error.field.strip_prefix(&format!("spec.objects[{index}]."))?;
+        Some(format!("{:?} {}: {field}", object.kind, object.name))
+    });
+    let field = in_object.as_deref().unwrap_or(error.field.trim_start_matches("spec.manifest."));
+    format!("{field}: {}", error.problem)
 }
 
 fn labels(value: &Value) -> Labels {

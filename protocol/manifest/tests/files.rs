@@ -9,6 +9,14 @@ use super::{JOB, read};
 
 const CONFIG_MAP: &str = "---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: code}\ndata: {a.py: print(1)}\n";
 const VOLUME: &str = "      volumes: [{name: v, configMap: {name: code, defaultMode: 0400}}]\n";
+/// Continues [`JOB`] with a claim for two GPUs, and its template.
+const CLAIM: &str = "      resourceClaims: [{name: gpus, resourceClaimTemplateName: two}]
+---
+apiVersion: resource.k8s.io/v1beta1
+kind: ResourceClaimTemplate
+metadata: {name: two}
+spec: {spec: {devices: {requests: [{name: r, deviceClassName: gpu.nvidia.com, count: 2}]}}}
+";
 
 fn objects(entry: &Entry) -> Vec<&str> {
     entry.workload.spec.objects.iter().map(|object| object.name.as_str()).collect()
@@ -130,4 +138,21 @@ fn driver_and_fleet_models_are_known() {
         assert_eq!(model(written).as_deref(), Some(meant));
     }
     assert_eq!(model("Z9001"), None);
+}
+
+#[test]
+fn claim_template_comes_with_its_job() {
+    let entries = read(format!("{JOB}{CLAIM}")).unwrap();
+    let spec = &entries[0].workload.spec;
+    assert_eq!(spec.objects[0].object().unwrap()["apiVersion"], "resource.k8s.io/v1");
+    assert_eq!(spec.gang()[0].each.gpu_milli, 2000);
+    let alpha = read(format!("{JOB}{CLAIM}").replace("v1beta1", "v1alpha3")).unwrap();
+    assert!(alpha[0].warnings[0].contains("write it for resource.k8s.io/v1"), "{alpha:?}");
+}
+
+#[test]
+fn error_names_the_claim_template() {
+    let errors = read(format!("{JOB}{CLAIM}").replace("count: 2", "adminAccess: true")).unwrap_err();
+    let field = "ResourceClaimTemplate two: spec.spec.devices.requests[0].exactly.adminAccess";
+    assert!(errors.len() == 1 && errors[0].contains(field), "{errors:?}");
 }

@@ -1,4 +1,5 @@
-//! ConfigMaps and Services that come with a manifest. They are created with each attempt, and deleted with it.
+//! ConfigMaps, Services and ResourceClaimTemplates that come with a workload. They are created with each attempt, and
+//! deleted with it.
 //!
 //! A sweep has thousands of jobs with the same ConfigMap. So the replicated state keeps each content once, and a
 //! stored specification has only its digest.
@@ -17,6 +18,8 @@ use crate::kubernetes::is_dns_name;
 pub const MAX_COMPANIONS: usize = 32;
 /// Their largest size together, in bytes of JSON. They must fit into the record of an attempt, with the manifest.
 pub const MAX_COMPANION_BYTES: usize = 256 * 1024;
+/// The version in which claim templates are stored and created.
+const CLAIM_API: &str = "resource.k8s.io/v1";
 
 /// The kind of an object that comes with a manifest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Record)]
@@ -25,6 +28,9 @@ pub enum CompanionKind {
     ConfigMap,
     /// A Service.
     Service,
+    /// A ResourceClaimTemplate.
+    #[n(2, level = 7)]
+    ResourceClaimTemplate,
 }
 
 /// An object that comes with a manifest. It is written as the Kubernetes object itself, or as `kind`, `name` and
@@ -47,7 +53,8 @@ impl Companion {
     /// # Errors
     /// It can't come with a workload. The message says why.
     pub fn new(object: &Value) -> Result<Self, String> {
-        let kind = CompanionKind::deserialize(&object["kind"]).map_err(|_| "its kind must be ConfigMap or Service")?;
+        let kind = CompanionKind::deserialize(&object["kind"])
+            .map_err(|_| "its kind must be ConfigMap, Service or ResourceClaimTemplate")?;
         let name = object["metadata"]["name"].as_str().or(object["name"].as_str()).filter(|name| is_dns_name(name));
         let name = name.ok_or("it needs a name of a-z, 0-9, '-' and '.'")?.to_owned();
         if let Some(digest) = object["digest"].as_str() {
@@ -59,7 +66,14 @@ impl Companion {
         if let Some(fields) = content.as_object_mut() {
             fields.remove("status");
         }
-        if let Some(spec) = content.get_mut("spec").and_then(Value::as_object_mut) {
+        if kind == CompanionKind::ResourceClaimTemplate {
+            match object["apiVersion"].as_str() {
+                None | Some(CLAIM_API | "resource.k8s.io/v1beta2") => {}
+                Some("resource.k8s.io/v1beta1") => nest_exact_requests(&mut content),
+                Some(_) => return Err(format!("its apiVersion is not supported: write it for {CLAIM_API}")),
+            }
+            content["apiVersion"] = json!(CLAIM_API);
+        } else if let Some(spec) = content.get_mut("spec").and_then(Value::as_object_mut) {
             let is_inside = spec.get("type").is_none_or(|kind| kind == "ClusterIP");
             if !is_inside || spec.get("externalIPs").is_some_and(|all| !all.is_null()) {
                 return Err("a job may have only Services of the type ClusterIP, without externalIPs".into());
@@ -70,9 +84,24 @@ impl Companion {
         Ok(Self { kind, name, digest: String::new(), content: Some(Arc::new(content.to_string())) })
     }
 
+    /// Returns true for a ResourceClaimTemplate.
+    pub fn is_claim_template(&self) -> bool {
+        self.kind == CompanionKind::ResourceClaimTemplate
+    }
+
     /// Returns the Kubernetes object, or `None` if only the replicated state has it.
     pub fn object(&self) -> Option<Value> {
         serde_json::from_str(self.content.as_ref()?).ok()
+    }
+}
+
+/// Converts the requests of a `v1beta1` claim template, whose fields later moved into `exactly`.
+fn nest_exact_requests(template: &mut Value) {
+    let requests = template.pointer_mut("/spec/spec/devices/requests").and_then(Value::as_array_mut);
+    for request in requests.into_iter().flatten().filter(|request| request["firstAvailable"].is_null()) {
+        let Some(fields) = request.as_object_mut() else { continue };
+        let name = fields.remove("name");
+        *request = json!({"name": name, "exactly": fields});
     }
 }
 
@@ -102,13 +131,14 @@ pub fn companions_too_large(bytes: usize) -> Option<String> {
 impl WorkloadSpec {
     pub(super) fn check_companions(&self, bad: &mut impl FnMut(String, String)) {
         let (all, field) = (&self.objects, || "spec.objects".to_owned());
-        if !all.is_empty() && self.manifest.is_none() {
+        let are_of_template = self.pod_template.is_some() && all.iter().all(Companion::is_claim_template);
+        if !all.is_empty() && self.manifest.is_none() && !are_of_template {
             bad(field(), "only a manifest can refer to them: set spec.manifest, or leave them out".into());
         }
         if all.len() > MAX_COMPANIONS {
             return bad(
                 field(),
-                format!("{} ConfigMaps and Services; at most {MAX_COMPANIONS} are allowed", all.len()),
+                format!("{} ConfigMaps, Services and claim templates; at most {MAX_COMPANIONS} are allowed", all.len()),
             );
         }
         if let Some(problem) =

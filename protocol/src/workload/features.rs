@@ -6,7 +6,7 @@ use std::fmt;
 use record::Record;
 use serde::{Deserialize, Serialize};
 
-use super::WorkloadSpec;
+use super::{Companion, NativeManifest, WorkloadSpec};
 
 /// A field of a specification that needs the support of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Record)]
@@ -18,6 +18,8 @@ pub enum Feature {
     Volumes,
     /// `spec.podTemplate`.
     PodTemplate,
+    /// `resourceClaims` of pods, and their templates in `spec.objects`.
+    ResourceClaims,
 }
 
 impl Feature {
@@ -25,7 +27,9 @@ impl Feature {
     pub fn supported_by(self) -> &'static str {
         match self {
             Feature::Launcher => "a cluster with an agent of 0.3.0 or later",
-            Feature::Volumes | Feature::PodTemplate => "a Kubernetes cluster with an agent of 0.3.0 or later",
+            Feature::Volumes | Feature::PodTemplate | Feature::ResourceClaims => {
+                "a Kubernetes cluster with an agent of 0.3.0 or later"
+            }
         }
     }
 }
@@ -37,6 +41,7 @@ impl fmt::Display for Feature {
             Feature::Launcher => "spec.batch.launcher",
             Feature::Volumes => "spec.volumes",
             Feature::PodTemplate => "spec.podTemplate",
+            Feature::ResourceClaims => "resourceClaims",
         })
     }
 }
@@ -52,19 +57,23 @@ pub struct Features {
     pub volumes: bool,
     /// [`Feature::PodTemplate`].
     pub pod_template: bool,
+    /// [`Feature::ResourceClaims`].
+    #[n(3, default, level = 7)]
+    pub resource_claims: bool,
 }
 
 impl Features {
     /// What a cluster supports that runs workloads as processes. It has neither claims nor pods.
-    pub const OF_PROCESSES: Self = Self { launcher: true, volumes: false, pod_template: false };
+    pub const OF_PROCESSES: Self = Self { launcher: true, volumes: false, pod_template: false, resource_claims: false };
     /// What a Kubernetes cluster supports.
-    pub const OF_KUBERNETES: Self = Self { launcher: true, volumes: true, pod_template: true };
+    pub const OF_KUBERNETES: Self = Self { launcher: true, volumes: true, pod_template: true, resource_claims: true };
 
     /// Returns the first of these features that is not supported.
     pub fn first_missing_in(self, supported: Self) -> Option<Feature> {
         [
             (Feature::Volumes, self.volumes && !supported.volumes),
             (Feature::PodTemplate, self.pod_template && !supported.pod_template),
+            (Feature::ResourceClaims, self.resource_claims && !supported.resource_claims),
             (Feature::Launcher, self.launcher && !supported.launcher),
         ]
         .into_iter()
@@ -79,6 +88,9 @@ impl WorkloadSpec {
             launcher: self.launcher().is_some(),
             volumes: !self.volumes.is_empty(),
             pod_template: self.pod_template.is_some(),
+            resource_claims: self.manifest.as_ref().and_then(NativeManifest::gang).is_some_and(|gang| gang.has_claims)
+                || self.pod_template.as_ref().is_some_and(|template| template.has_claims())
+                || self.objects.iter().any(Companion::is_claim_template),
         }
     }
 }

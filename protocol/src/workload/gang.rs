@@ -2,41 +2,36 @@
 
 use std::sync::Arc;
 
+use super::native::change_rules;
 use super::{GroupNeed, GroupSpec, HeadSpec, NativeManifest, WorkloadSpec};
 use crate::ids::GroupName;
-use crate::kubernetes::{LabelSet, PodConstraints};
+use crate::kubernetes::{ObjectKind, ObjectUse, PodConstraints};
 use crate::resources::Resources;
 use crate::sku::Sku;
 
 impl WorkloadSpec {
     /// Returns the demands of a group's pods on their nodes.
     pub fn constraints_of(&self, group: &GroupName) -> Option<Arc<PodConstraints>> {
-        match &self.manifest {
-            Some(manifest) => manifest.gang()?.groups.iter().find(|need| need.name == *group)?.constraints.clone(),
-            None => self.pod_template.as_ref()?.constraints_of(group),
+        if let Some(manifest) = &self.manifest {
+            return manifest.gang()?.groups.iter().find(|need| need.name == *group)?.constraints.clone();
         }
-    }
-
-    /// Returns the labels that a group's pods get from their author and their controller.
-    pub fn labels_of(&self, group: &GroupName) -> Option<Arc<LabelSet>> {
-        self.manifest.as_ref()?.gang()?.labels.get(group).cloned()
-    }
-
-    /// Returns true if its pods have hard rules that the planner does not know, because its manifest was read by an
-    /// earlier release or for an earlier feature level.
-    pub fn has_unplanned_rules(&self) -> bool {
-        let groups = |manifest: &NativeManifest| manifest.gang().map(|gang| gang.groups.clone());
-        self.manifest.as_ref().is_some_and(|stored| groups(stored) != groups(&NativeManifest::new(&stored.object())))
+        let mut constraints = self.pod_template.as_ref().and_then(|template| template.constraints_of(self, group));
+        if !self.volumes.is_empty() {
+            let kind = ObjectKind::PersistentVolumeClaim;
+            let claims = self.volumes.iter().map(|volume| ObjectUse { kind, name: volume.claim.clone() });
+            change_rules(&mut constraints, |rules| rules.objects.extend(claims));
+        }
+        constraints
     }
 
     /// Returns the gang: all groups with the members that start together. They all start in one
     /// cluster, or not at all.
     pub fn gang(&self) -> Vec<GroupNeed> {
         let mut gang = self.gang_without_template();
-        if let Some(template) = &self.pod_template {
-            for need in &mut gang {
+        for need in gang.iter_mut().filter(|_| self.manifest.is_none()) {
+            need.constraints = self.constraints_of(&need.name);
+            if let Some(template) = &self.pod_template {
                 need.each = template.whole_pod(need.each);
-                need.constraints = template.constraints_of(&need.name);
             }
         }
         gang

@@ -33,7 +33,8 @@ impl Admission {
     /// Prepares the admission of these workloads.
     pub async fn of(api: &Api, entries: &[Entry]) -> Result<Self, ApiError> {
         let needs_state = |Entry { workload, prefix, .. }: &Entry| {
-            prefix.is_some() || workload.spec.manifest.is_some() || workload.spec.names_unlisted_model()
+            let spec = &workload.spec;
+            prefix.is_some() || spec.manifest.is_some() || !spec.objects.is_empty() || spec.names_unlisted_model()
         };
         let seen = match entries.iter().any(needs_state) {
             true => Some(api.read(Consistency::Linearizable, |view| Box::new(view.copy())).await?),
@@ -59,17 +60,19 @@ impl Admission {
         }
         let spec = &mut workload.spec;
         self.resolve_models(spec)?;
-        let mut faults = spec.problems();
+        let mut faults = self.load_claim_templates(&key.namespace, spec);
+        faults.extend(spec.problems());
         if faults.is_empty() {
             faults = manifest::problems(spec);
         }
         faults.extend(issuer::token_problem(&self.api, spec));
         faults.extend(workload.metadata.of_client().iter().flat_map(ClientMetadata::problems));
         faults.extend(namespace_problem(&key.namespace));
+        let invalid = |faults| ApiError::Invalid { kind: "Workload", name: key.to_string(), faults };
         if !faults.is_empty() {
-            return Err(ApiError::Invalid { kind: "Workload", name: key.to_string(), faults });
+            return Err(invalid(faults));
         }
-        let found = manifest::warnings(spec).into_iter().chain(self.complete(&key.namespace, spec));
+        let found = manifest::warnings(spec).into_iter().chain(self.complete(&key, spec).map_err(invalid)?);
         warnings.extend(found.take(MAX_WARNINGS).map(|warning| warning.to_string()));
         Ok((key, uid))
     }
@@ -93,10 +96,34 @@ impl Admission {
         unknown.first().map_or(Ok(()), |error| Err(ApiError::Malformed(error.to_string())))
     }
 
-    /// Completes a manifest, and returns warnings.
-    fn complete(&mut self, namespace: &Namespace, spec: &mut WorkloadSpec) -> Vec<SpecError> {
-        let (Some(seen), Some(manifest)) = (&self.seen, &mut spec.manifest) else { return vec![] };
-        let mut warnings = manifest.complete(self.api.settings().default_requests);
+    /// Fills in the claim templates that have only a digest, as in an exported workload, because their devices count
+    /// for quota. Returns an error for each that is not stored.
+    fn load_claim_templates(&self, namespace: &Namespace, spec: &mut WorkloadSpec) -> Vec<SpecError> {
+        let mut faults = vec![];
+        for object in spec.objects.iter_mut().filter(|object| object.is_claim_template() && object.content.is_none()) {
+            object.content =
+                self.seen.as_ref().and_then(|seen| seen.state.contents.get(namespace, &object.digest)).cloned();
+            if object.content.is_none() {
+                let problem =
+                    format!("the content of {} is not stored any more: submit the object itself", object.name);
+                faults.push(SpecError { field: "spec.objects".into(), problem });
+            }
+        }
+        faults
+    }
+
+    /// Completes a specification, and reads its pods for the feature level. Returns warnings.
+    fn complete(&mut self, key: &WorkloadKey, spec: &mut WorkloadSpec) -> Result<Vec<SpecError>, Vec<SpecError>> {
+        let Some(seen) = &self.seen else { return Ok(vec![]) };
+        let defaults = self.api.settings().default_requests;
+        let mut warnings = spec.manifest.as_mut().map(|manifest| manifest.complete(defaults)).unwrap_or_default();
+        match &mut spec.manifest {
+            Some(manifest) if seen.state.level < Level(7) => manifest.for_level_6()?,
+            _ => spec.read_pods(&key.name),
+        }
+        let is_stored = |digest: &str| seen.state.contents.will_have(&key.namespace, digest, seen.view().now);
+        self.digests.send_once(&key.namespace, &mut spec.objects, is_stored);
+        let Some(manifest) = &mut spec.manifest else { return Ok(warnings) };
         if seen.state.level < Level(4) {
             manifest.for_level_3();
         }
@@ -112,9 +139,7 @@ impl Admission {
                 });
             }
         }
-        let is_stored = |digest: &str| seen.state.contents.will_have(namespace, digest, seen.view().now);
-        self.digests.send_once(namespace, &mut spec.objects, is_stored);
-        warnings
+        Ok(warnings)
     }
 }
 

@@ -10,6 +10,7 @@ mod template;
 
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{ConfigMap, Service};
+use k8s_openapi::api::resource::v1::ResourceClaimTemplate;
 use protocol::kubernetes::{is_label_key, is_label_value};
 use protocol::workload::{
     Framework, SparkSpec, SpecError, VALIDATE_ANNOTATION, WorkloadSpec, field_path, is_same_folder, memory_beside_heap,
@@ -79,20 +80,23 @@ pub fn problems(spec: &WorkloadSpec) -> Vec<SpecError> {
     }
     errors.0.extend(launcher::problems(spec));
     template::check(spec, &mut errors);
-    let Some(manifest) = spec.manifest.as_ref().map(|manifest| manifest.object()).filter(is_checked) else {
-        return errors.0;
-    };
-    check_types(&manifest, &mut errors);
-    // Values of the wrong type would only cause misleading errors below.
-    if errors.0.is_empty() {
-        check_values(&manifest, &mut errors);
+    let manifest = spec.manifest.as_ref().map(|manifest| manifest.object()).filter(is_checked);
+    if let Some(manifest) = &manifest {
+        check_types(manifest, &mut errors);
+        // Values of the wrong type would only cause misleading errors below.
+        if errors.0.is_empty() {
+            check_values(manifest, &mut errors);
+        }
     }
-    for (index, object) in spec.objects.iter().enumerate() {
+    for (index, object) in
+        spec.objects.iter().enumerate().filter(|(_, own)| manifest.is_some() || own.is_claim_template())
+    {
         for error in object.object().iter().flat_map(companion_problems) {
             errors.add(format!("spec.objects[{index}].{}", error.field), error.problem);
         }
     }
-    errors.0
+    // No annotation turns these off, because quota and the planner rely on them.
+    if errors.0.is_empty() { spec.pod_rule_problems() } else { errors.0 }
 }
 
 /// Returns warnings about fields of a specification that have no effect, or an unexpected one.
@@ -125,12 +129,13 @@ fn small_shared_memory(spec: &WorkloadSpec) -> Option<SpecError> {
     })
 }
 
-/// Returns the errors of a ConfigMap or Service.
+/// Returns the errors of an object that comes with a workload.
 pub(crate) fn companion_problems(object: &Value) -> Vec<SpecError> {
     let mut errors = Errors::default();
     match object["kind"].as_str() {
         _ if !is_checked(object) => {}
         Some("ConfigMap") => schema::check::<ConfigMap>(object, "", "", true, &mut errors),
+        Some("ResourceClaimTemplate") => schema::check::<ResourceClaimTemplate>(object, "", "", true, &mut errors),
         _ => schema::check::<Service>(object, "", "", true, &mut errors),
     }
     errors.0

@@ -57,7 +57,7 @@ pub(super) fn accelerators(
 }
 
 /// Returns the models that the selected nodes can have, or none if the selectors don't say.
-fn gpu_models(constraints: &PodConstraints) -> BTreeSet<Sku> {
+pub(super) fn gpu_models(constraints: &PodConstraints) -> BTreeSet<Sku> {
     let products = allowed_values(constraints, PRODUCT);
     if !products.is_empty() {
         return products.iter().map(|name| Sku::from_driver(name.trim_end_matches(SHARED.0))).collect();

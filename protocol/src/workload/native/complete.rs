@@ -7,6 +7,7 @@ use std::str::FromStr;
 use serde_json::{Value, json};
 
 use super::field::{Findings, ManifestField};
+use super::labels::JOB_LABELS;
 use super::parts::{field_path, pod_templates};
 use super::{pod, ray};
 use crate::kubernetes::{Quantity, Round};
@@ -15,9 +16,6 @@ use crate::resources::{Cpu, Memory};
 /// The annotation of a pod template that lists the requests which its author did not write, such as
 /// `cpu,memory`. They are in its first container, and give way to a LimitRange.
 pub const DEFAULT_REQUESTS_ANNOTATION: &str = "tidewater.dev/default-requests";
-/// The labels by which Kubernetes ties pods to one Job. An exported Job has them.
-const JOB_LABELS: [&str; 4] =
-    ["controller-uid", "batch.kubernetes.io/controller-uid", "job-name", "batch.kubernetes.io/job-name"];
 
 /// The requests of pods that have none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

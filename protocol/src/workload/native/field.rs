@@ -12,6 +12,22 @@ pub(super) struct Findings {
     pub(super) warnings: Vec<SpecError>,
     /// True if replicas below feature level 3 would reject the manifest even once it is completed.
     pub(super) needs_level_3: bool,
+    /// Errors that reject only new submissions. Manifests that earlier releases accepted must stay readable.
+    pub(super) submission_errors: Vec<SpecError>,
+    /// True if a hard rule is left to the cluster's scheduler.
+    pub(super) has_unplanned_rules: bool,
+    /// True if a member has resource claims.
+    pub(super) has_claims: bool,
+}
+
+impl Findings {
+    /// Runs a reader whose errors reject only new submissions.
+    pub(super) fn on_submission<T>(&mut self, read: impl FnOnce(&mut Self) -> T) -> T {
+        let before = self.errors.len();
+        let result = read(self);
+        self.submission_errors.extend(self.errors.drain(before..));
+        result
+    }
 }
 
 /// A field of a manifest, which may be missing.
@@ -53,6 +69,21 @@ impl<'a> ManifestField<'a> {
         }
     }
 
+    /// Returns the entries of a list like [`Self::list`], and applies a [`Self::limit`].
+    pub(super) fn list_of_at_most(&self, max: usize, findings: &mut Findings) -> Vec<Self> {
+        let entries = self.list(findings);
+        self.limit(entries.len(), max, findings);
+        entries
+    }
+
+    /// Rejects a new submission if this field has too many entries.
+    pub(super) fn limit(&self, count: usize, max: usize, findings: &mut Findings) {
+        if count > max {
+            let problem = format!("it has {count} entries; at most {max} are allowed");
+            findings.on_submission(|findings| self.report(problem, findings));
+        }
+    }
+
     /// Returns the fields of an object with their names.
     pub(super) fn entries(&self) -> Vec<(&'a str, Self)> {
         let names = self.value().and_then(Value::as_object).into_iter().flat_map(|all| all.keys());
@@ -88,6 +119,27 @@ impl<'a> ManifestField<'a> {
         text
     }
 
+    /// Returns a string like [`Self::text`]. As in Kubernetes, an empty one counts as missing.
+    pub(super) fn non_empty_text(&self, findings: &mut Findings) -> Option<&'a str> {
+        self.text(findings).filter(|text| !text.is_empty())
+    }
+
+    /// Returns a string, and reports an error if it is missing or empty.
+    pub(super) fn required_text(&self, cure: &str, findings: &mut Findings) -> Option<&'a str> {
+        self.require(cure, findings);
+        self.non_empty_text(findings)
+    }
+
+    /// Returns one of these words, or `None` if it is missing. Reports an error for any other value.
+    pub(super) fn one_of(&self, words: &[&str], findings: &mut Findings) -> Option<&'a str> {
+        let text = self.non_empty_text(findings)?;
+        if !words.contains(&text) {
+            self.report(format!("write one of {}", words.join(", ")), findings);
+            return None;
+        }
+        Some(text)
+    }
+
     /// Returns true if the value is `true`, also as the text of a Spark property.
     pub(super) fn is_true(&self) -> bool {
         self.value() == Some(&Value::Bool(true))
@@ -100,6 +152,15 @@ impl<'a> ManifestField<'a> {
         let count = value.as_u64().and_then(|count| u32::try_from(count).ok());
         if count.is_none() {
             self.report(format!("{value} is not a whole number from 0 to 2^32"), findings);
+        }
+        count
+    }
+
+    /// Returns a whole number like [`Self::count`], and reports an error for 0.
+    pub(super) fn positive_count(&self, findings: &mut Findings) -> Option<u32> {
+        let count = self.count(findings);
+        if count == Some(0) {
+            self.report("it is 0: write 1 or more", findings);
         }
         count
     }
@@ -153,6 +214,13 @@ impl<'a> ManifestField<'a> {
     /// Reports something that its author may not expect.
     pub(super) fn warn(&self, problem: impl ToString, findings: &mut Findings) {
         findings.warnings.push(SpecError { field: self.path.clone(), problem: problem.to_string() });
+    }
+
+    /// Reports an error if this field is missing or empty.
+    pub(super) fn require(&self, cure: &str, findings: &mut Findings) {
+        if !self.is_set() || self.as_str() == Some("") {
+            self.report(format!("it is missing: {cure}"), findings);
+        }
     }
 
     /// Reports an error if this field is set.

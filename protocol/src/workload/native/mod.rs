@@ -9,9 +9,13 @@ mod accelerators;
 mod complete;
 mod field;
 mod job;
+mod labels;
+mod level_6;
 mod parts;
 mod pod;
 mod ray;
+mod reading;
+mod rules;
 mod selectors;
 mod spark;
 mod template;
@@ -26,6 +30,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
 
 use self::field::{Findings, ManifestField};
+use self::labels::{GroupLabels, Labels};
+use self::reading::Reading;
 use super::{Framework, GRACE_PERIOD, GroupNeed, MAX_GRACE_PERIOD, SpecError, WorkloadSpec};
 use crate::api::{API_VERSION, Metadata, WorkloadObject};
 use crate::ids::{BadName, GroupName, Namespace, PoolName, WorkloadName};
@@ -34,8 +40,9 @@ use crate::pool::PoolPath;
 use crate::resources::Span;
 
 pub use complete::{DEFAULT_REQUESTS_ANNOTATION, DefaultRequests};
-pub use parts::{field_path, pod_templates, visit_config_maps};
+pub use parts::{field_path, pod_templates, visit_claim_templates, visit_config_maps};
 pub use ray::INTERACTIVE_MODE;
+pub(super) use rules::change as change_rules;
 pub use spark::{memory_beside_heap, spark_container};
 pub use template::{MAIN_CONTAINER, MAX_POD_TEMPLATE, PodTemplate};
 
@@ -83,8 +90,12 @@ pub struct NativeGang {
     #[n(5, default, level = 4)]
     pub grace_periods: BTreeMap<GroupName, Span>,
     /// The labels of each group's pods. They are no part of the groups, which are equal for the jobs of a sweep.
+    /// A group that has only the labels of its controller is left out: see [`WorkloadSpec::labels_of`].
     #[n(6, default, level = 7)]
     pub labels: BTreeMap<GroupName, Arc<LabelSet>>,
+    /// True if a member has resource claims.
+    #[n(7, default, level = 7)]
+    pub has_claims: bool,
 }
 
 impl NativeGang {
@@ -98,11 +109,26 @@ impl NativeGang {
             needs_level_3: false,
             grace_periods,
             labels: BTreeMap::new(),
+            has_claims: false,
         }
     }
 
     /// Adds a group, whose grace period is in the first of these specifications that has one.
-    fn add(&mut self, group: GroupNeed, pod_specs: &[ManifestField<'_>]) {
+    fn add(
+        &mut self,
+        mut group: GroupNeed,
+        pod_specs: &[ManifestField<'_>],
+        written: Labels<'_>,
+        findings: &mut Findings,
+    ) {
+        let framework = self.framework;
+        let has_own_labels = !written.is_empty();
+        let labels = labels::of_pods(framework, &group.name, written);
+        let own = GroupLabels { framework, group: &group.name, labels: &labels, has_several_jobs: false };
+        findings.has_unplanned_rules |= !rules::change(&mut group.constraints, |rules| own.resolve(rules));
+        if has_own_labels {
+            self.labels.insert(group.name.clone(), labels);
+        }
         let stated = pod_specs.iter().find_map(|spec| spec.get("terminationGracePeriodSeconds").value()?.as_u64());
         if let Some(seconds) = stated {
             self.grace_periods.insert(group.name.clone(), Span(seconds.saturating_mul(1000)).min(MAX_GRACE_PERIOD));
@@ -131,13 +157,13 @@ pub fn native_kind(framework: Framework) -> &'static str {
 impl NativeManifest {
     /// Reads the requests of a manifest.
     pub fn new(object: &Value) -> Self {
-        Self { text: object.to_string(), gang: read(object, FIELD, &mut Findings::default()) }
+        Self { text: object.to_string(), gang: read(object, FIELD, Reading::default(), &mut Findings::default()) }
     }
 
     /// Completes a manifest that is submitted, and returns warnings for its author. They name its own fields.
     pub fn complete(&mut self, defaults: DefaultRequests) -> Vec<SpecError> {
         let (mut object, mut findings) = (self.object(), Findings::default());
-        if read(&object, "", &mut findings).is_some() {
+        if read(&object, "", Reading::default(), &mut findings).is_some() {
             complete::complete(&mut object, "", defaults, &mut findings);
             *self = Self::new(&object);
         }
@@ -187,7 +213,7 @@ impl NativeManifest {
         }
         let mut findings = Findings::default();
         if self.gang.is_none() {
-            read(&self.object(), FIELD, &mut findings);
+            read(&self.object(), FIELD, Reading::default(), &mut findings);
         }
         findings.errors
     }
@@ -233,7 +259,7 @@ pub fn workload_of(object: &Value) -> Result<WorkloadObject, Vec<SpecError>> {
     let priority = metadata.get("annotations").get(PRIORITY_ANNOTATION);
     let whole = |text: &str| text.parse::<i32>().map_err(|_| "it is not a whole number between -2^31 and 2^31");
     let priority = priority.is_set().then(|| priority.parse_required(whole, "set a number", &mut findings)).flatten();
-    read(object, "", &mut findings);
+    read(object, "", Reading::default(), &mut findings);
     let Some(name) = name.filter(|_| findings.errors.is_empty()) else { return Err(findings.errors) };
     let manifest = Some(NativeManifest::new(object));
     let spec = WorkloadSpec {
@@ -253,7 +279,7 @@ pub fn workload_of(object: &Value) -> Result<WorkloadObject, Vec<SpecError>> {
 }
 
 /// Returns the gang, or `None` if there are errors.
-fn read(object: &Value, field: &str, findings: &mut Findings) -> Option<NativeGang> {
+fn read(object: &Value, field: &str, reading: Reading<'_>, findings: &mut Findings) -> Option<NativeGang> {
     let root = ManifestField::root(object, field);
     let text_field = |name: &str| object.get(name).and_then(Value::as_str).unwrap_or_default();
     let (version, kind) = (text_field("apiVersion"), text_field("kind"));
@@ -273,12 +299,18 @@ fn read(object: &Value, field: &str, findings: &mut Findings) -> Option<NativeGa
         spec.report("it is missing: describe what to run", findings);
         return None;
     }
-    let gang = match framework {
-        Framework::Ray => ray::gang(&spec, findings),
-        Framework::Spark => spark::gang(&spec, findings),
-        Framework::Batch => job::gang(&spec, findings),
+    let reading = Reading { name: reading.name.or(object["metadata"]["name"].as_str()), ..reading };
+    let mut gang = match framework {
+        Framework::Ray => ray::gang(&spec, reading, findings),
+        Framework::Spark => spark::gang(&root, reading, findings),
+        Framework::Batch => job::gang(&spec, reading, findings),
     };
-    findings.errors.is_empty().then_some(NativeGang { needs_level_3: findings.needs_level_3, ..gang })
+    if reading.is_for_level_6 {
+        gang.labels.clear();
+    }
+    gang.needs_level_3 = findings.needs_level_3;
+    gang.has_claims = findings.has_claims;
+    findings.errors.is_empty().then_some(gang)
 }
 
 /// Returns a parser of names that tells if its text is still a template.

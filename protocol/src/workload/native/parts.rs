@@ -1,4 +1,4 @@
-//! Finds the parts of a manifest that all kinds have: pod templates, and references to ConfigMaps.
+//! Finds the parts of a manifest that all kinds have: pod templates, and references to other objects.
 
 use serde_json::Value;
 
@@ -54,5 +54,19 @@ pub fn visit_config_maps(value: &mut Value, visit: &mut impl FnMut(&mut String))
             }
         }
         _ => {}
+    }
+}
+
+/// Calls `visit` with the name in each reference of a member to a ResourceClaimTemplate. `value` is a manifest or a
+/// pod template.
+pub fn visit_claim_templates(value: &mut Value, visit: &mut impl FnMut(&mut String)) {
+    let of_members = pod_templates(value).into_iter().filter(|pointer| !pointer.ends_with("submitterPodTemplate"));
+    for pointer in of_members.chain([String::new()]) {
+        let claims = value.pointer_mut(&format!("{pointer}/spec/resourceClaims")).and_then(Value::as_array_mut);
+        for claim in claims.into_iter().flatten() {
+            if let Some(Value::String(name)) = claim.get_mut("resourceClaimTemplateName") {
+                visit(name);
+            }
+        }
     }
 }

@@ -1,6 +1,9 @@
 //! Requests of a `RayJob`: a head and groups of workers.
 
 use super::field::{Findings, ManifestField};
+use super::labels::{self, Labels};
+use super::reading::Reading;
+use super::rules::{PodParts, ports};
 use super::{NativeGang, pod};
 use crate::workload::{Framework, MAX_MEMBERS};
 
@@ -13,7 +16,7 @@ pub(super) const REPLACED_MODES: [&str; 2] = ["HTTPMode", "SidecarMode"];
 /// KubeRay's default of `maxReplicas`.
 const UNLIMITED: u32 = i32::MAX as u32;
 
-pub(super) fn gang(spec: &ManifestField<'_>, findings: &mut Findings) -> NativeGang {
+pub(super) fn gang(spec: &ManifestField<'_>, reading: Reading<'_>, findings: &mut Findings) -> NativeGang {
     let mut gang = NativeGang::new(Framework::Ray);
     let (selector, cluster) = (spec.get("clusterSelector"), spec.get("rayClusterSpec"));
     if !selector.entries().is_empty() {
@@ -27,9 +30,10 @@ pub(super) fn gang(spec: &ManifestField<'_>, findings: &mut Findings) -> NativeG
     }
     let autoscales = cluster.get("enableInTreeAutoscaling").is_true();
     findings.needs_level_3 |= autoscales;
-    let template = cluster.get("headGroupSpec").get("template");
-    if let Some(head) = pod::group(&template, "head", 1, findings) {
-        gang.add(head, &[template.get("spec")]);
+    let head = cluster.get("headGroupSpec");
+    let parts = pod_parts(&head, findings);
+    if let Some(group) = pod::group(&parts, "head", 1, reading, findings) {
+        gang.add(group, &[parts.spec], written_labels(&head), findings);
     }
     let mut names = std::collections::BTreeSet::from(["head".to_owned(), "driver".to_owned()]);
     for worker in cluster.get("workerGroupSpecs").list(findings) {
@@ -47,15 +51,30 @@ pub(super) fn gang(spec: &ManifestField<'_>, findings: &mut Findings) -> NativeG
             continue;
         }
         let (least, most) = members(&worker, autoscales, findings);
-        if let Some(group) = (least > 0).then(|| pod::group(&worker.get("template"), &name, least, findings)).flatten()
-        {
+        let parts = pod_parts(&worker, findings);
+        if let Some(group) = (least > 0).then(|| pod::group(&parts, &name, least, reading, findings)).flatten() {
             if most > least {
                 gang.max_members.insert(group.name.clone(), most);
             }
-            gang.add(group, &[worker.get("template").get("spec")]);
+            gang.add(group, &[parts.spec], written_labels(&worker), findings);
         }
     }
     gang
+}
+
+fn pod_parts<'a>(group: &ManifestField<'a>, findings: &mut Findings) -> PodParts<'a> {
+    let mut parts = PodParts::of(&group.get("template").get("spec"), findings);
+    if !parts.containers.first().is_some_and(ports::has_metrics_port) {
+        parts.added_ports.push(ports::RAY_METRICS);
+    }
+    parts
+}
+
+fn written_labels<'a>(group: &ManifestField<'a>) -> Labels<'a> {
+    [group.get("template").get("metadata"), group.clone()]
+        .iter()
+        .flat_map(|owner| labels::written(&owner.get("labels")))
+        .collect()
 }
 
 /// Returns a group's name in Tidewater. KubeRay also accepts names such as `gpuWorkers`.

@@ -3,59 +3,113 @@
 use serde::Deserialize;
 
 use super::field::{Findings, ManifestField};
-use crate::kubernetes::{LabelOperator, LabelRequirement, PodConstraints, REPORTED_LABELS, Toleration};
+use super::level_6;
+use super::reading::Reading;
+use super::rules::REQUIRED;
+use crate::kubernetes::{LabelOperator, LabelRequirement, NODE_NAME, PodConstraints, Toleration, is_label_key};
 
-/// Reads the constraints of a pod. `specs` have fields of a pod's specification; the first affinity counts.
-pub(super) fn constraints(specs: &[&ManifestField<'_>], findings: &mut Findings) -> PodConstraints {
+/// The most terms of a node affinity. A list of nodes needs one for each.
+const MAX_NODE_TERMS: usize = 1024;
+/// The most conditions of one selector or term.
+pub(super) const MAX_CONDITIONS: usize = 1024;
+const KEY_SYNTAX: &str = "write the key of a label, such as topology.kubernetes.io/zone";
+
+/// Reads the constraints of a pod from its specification.
+pub(super) fn of_pod(spec: &ManifestField<'_>, reading: Reading<'_>, findings: &mut Findings) -> PodConstraints {
+    constraints(&[spec], &spec.get("nodeSelector").entries(), reading, findings)
+}
+
+/// Reads the constraints of a pod with this node selector. `specs` have fields of a pod's specification; the first
+/// affinity counts.
+pub(super) fn constraints(
+    specs: &[&ManifestField<'_>],
+    node_selector: &[(&str, ManifestField<'_>)],
+    reading: Reading<'_>,
+    findings: &mut Findings,
+) -> PodConstraints {
     let mut constraints = PodConstraints::default();
     for spec in specs {
         constraints.tolerations.extend(spec.get("tolerations").list(findings).iter().map(toleration));
-        for (key, value) in spec.get("nodeSelector").entries() {
-            constraints.selector.extend(equality(key, &value, findings));
+    }
+    if let Some(first) = specs.first() {
+        first.get("nodeSelector").limit(node_selector.len(), MAX_CONDITIONS, findings);
+    }
+    for (key, value) in node_selector {
+        if !is_label_key(key) {
+            findings.on_submission(|findings| value.report(KEY_SYNTAX, findings));
         }
+        constraints.selector.extend(value.as_str().map(|value| LabelRequirement::equals(key, value)));
     }
     if let Some(affinity) = specs.iter().map(|spec| spec.get("affinity")).find(ManifestField::is_set) {
-        let required = affinity.get("nodeAffinity").get("requiredDuringSchedulingIgnoredDuringExecution");
-        for term in required.get("nodeSelectorTerms").list(findings) {
-            let expressions = term.get("matchExpressions").list(findings);
-            constraints.terms.push(expressions.iter().filter_map(|field| expression(field, findings)).collect());
-        }
+        let terms = affinity.get("nodeAffinity").get(REQUIRED).get("nodeSelectorTerms");
+        let terms = terms.list_of_at_most(MAX_NODE_TERMS, findings);
+        constraints.terms = terms.iter().map(|field| term(field, findings)).collect();
     }
-    // One term suffices, so the others don't matter if it has no condition that can be checked.
-    if constraints.terms.iter().any(Vec::is_empty) {
-        constraints.terms.clear();
+    if reading.is_for_level_6 {
+        level_6::keep_reported_labels(&mut constraints);
     }
+    drop_empty_terms(&mut constraints.terms);
     constraints
 }
 
-/// Reads an entry of a node selector.
-pub(super) fn equality(key: &str, value: &ManifestField<'_>, findings: &mut Findings) -> Option<LabelRequirement> {
-    let requirement = LabelRequirement::equals(key, value.as_str()?);
-    is_reported(key, value, findings).then_some(requirement)
+/// An empty term matches no node in Kubernetes, but an empty list of conditions would match all.
+fn drop_empty_terms(terms: &mut Vec<Vec<LabelRequirement>>) {
+    if !terms.is_empty() && terms.iter().all(Vec::is_empty) {
+        terms.push(vec![LabelRequirement { key: NODE_NAME.into(), operator: LabelOperator::In, values: vec![] }]);
+    }
+    terms.retain(|term| !term.is_empty());
 }
 
-fn expression(field: &ManifestField<'_>, findings: &mut Findings) -> Option<LabelRequirement> {
+fn term(field: &ManifestField<'_>, findings: &mut Findings) -> Vec<LabelRequirement> {
+    let expressions = field.get("matchExpressions").list(findings);
+    let mut conditions: Vec<_> = expressions.iter().filter_map(|field| requirement(field, findings)).collect();
+    findings.on_submission(|findings| {
+        let fields = field.get("matchFields").list(findings);
+        conditions.extend(fields.iter().filter_map(|field| name_requirement(field, findings)));
+    });
+    field.limit(conditions.len(), MAX_CONDITIONS, findings);
+    if conditions.is_empty() {
+        field.warn("an empty term matches no node: add a condition, or leave it out", findings);
+    }
+    conditions
+}
+
+/// Reads an entry of `matchExpressions`.
+pub(super) fn requirement(field: &ManifestField<'_>, findings: &mut Findings) -> Option<LabelRequirement> {
     let Some(operator) = field.get("operator").value().and_then(|name| LabelOperator::deserialize(name).ok()) else {
         field.get("operator").report("write In, NotIn, Exists, DoesNotExist, Gt or Lt", findings);
         return None;
     };
-    let key = field.get("key").as_str()?;
-    let values =
-        field.get("values").list(findings).iter().filter_map(ManifestField::as_str).map(str::to_owned).collect();
-    is_reported(key, field, findings).then(|| LabelRequirement { key: key.to_owned(), operator, values })
+    let key = findings.on_submission(|findings| label_key(&field.get("key"), findings))?;
+    let list = field.get("values");
+    let values: Vec<_> = list.list(findings).iter().filter_map(ManifestField::as_str).map(str::to_owned).collect();
+    let problem = match (operator, &values[..]) {
+        (LabelOperator::In | LabelOperator::NotIn, []) => Some("needs values: list at least one, as text"),
+        (LabelOperator::Exists | LabelOperator::DoesNotExist, [_, ..]) => Some("takes no values: leave them out"),
+        (LabelOperator::Gt | LabelOperator::Lt, [bound]) if bound.parse::<i64>().is_ok() => None,
+        (LabelOperator::Gt | LabelOperator::Lt, _) => Some("compares numbers: list one whole number, in quotes"),
+        _ => None,
+    };
+    if let Some(problem) = problem {
+        findings.on_submission(|findings| list.report(format!("{operator:?} {problem}"), findings));
+    }
+    Some(LabelRequirement { key: key.to_owned(), operator, values })
 }
 
-/// Returns true if the planner knows this label of nodes, and warns otherwise.
-fn is_reported(key: &str, field: &ManifestField<'_>, findings: &mut Findings) -> bool {
-    let is_reported = REPORTED_LABELS.contains(&key);
-    if !is_reported {
-        let warning = format!(
-            "the label {key} is checked only by the chosen cluster: if not all clusters have such nodes, name those \
-             that do in spec.placement.clusters"
-        );
-        field.warn(warning, findings);
+/// Reads an entry of `matchFields`.
+fn name_requirement(field: &ManifestField<'_>, findings: &mut Findings) -> Option<LabelRequirement> {
+    let valid = requirement(field, &mut Findings::default()).filter(|LabelRequirement { key, operator, values }| {
+        key == "metadata.name" && matches!(operator, LabelOperator::In | LabelOperator::NotIn) && values.len() == 1
+    });
+    if valid.is_none() {
+        field.report("write the key metadata.name, the operator In or NotIn, and one value", findings);
     }
-    is_reported
+    Some(LabelRequirement { key: NODE_NAME.into(), ..valid? })
+}
+
+/// Reads the key of a label, which is required.
+pub(super) fn label_key<'a>(field: &ManifestField<'a>, findings: &mut Findings) -> Option<&'a str> {
+    field.parse_required(|key| is_label_key(key).then_some(key).ok_or(KEY_SYNTAX), KEY_SYNTAX, findings)
 }
 
 fn toleration(field: &ManifestField<'_>) -> Toleration {

@@ -10,7 +10,9 @@ use std::collections::BTreeMap;
 use serde_json::json;
 
 use super::field::{Findings, ManifestField};
-use super::{NativeGang, pod, selectors};
+use super::labels::{self, Labels};
+use super::reading::Reading;
+use super::{NativeGang, pod, rules, selectors};
 use crate::kubernetes::{GPU, Quantity, Round, Takes};
 use crate::workload::{Framework, GroupNeed, MAX_MEMBERS};
 
@@ -21,7 +23,8 @@ const OVERHEAD: [u64; 2] = [100, 400];
 /// The default size of the heap, in MiB.
 const HEAP_MIB: u64 = 1024;
 
-pub(super) fn gang(spec: &ManifestField<'_>, findings: &mut Findings) -> NativeGang {
+pub(super) fn gang(application: &ManifestField<'_>, reading: Reading<'_>, findings: &mut Findings) -> NativeGang {
+    let spec = &application.get("spec");
     let mode = spec.get("mode");
     if let Some(other) = mode.text(findings).filter(|mode| *mode != "cluster") {
         mode.report(format!("{other} is not supported: the driver must run in the cluster (cluster)"), findings);
@@ -34,11 +37,11 @@ pub(super) fn gang(spec: &ManifestField<'_>, findings: &mut Findings) -> NativeG
     let mut gang = NativeGang::new(Framework::Spark);
     for (name, group, least, most) in [("driver", "driver", 1, 1), ("executor", "executors", least, most)] {
         let role = Role { spec, name };
-        let Some(group) = role.group(group, least, findings) else { continue };
+        let Some(group) = role.group(group, least, reading, findings) else { continue };
         if most > least {
             gang.max_members.insert(group.name.clone(), most);
         }
-        gang.add(group, &[spec.get(name), role.field("template").get("spec")]);
+        gang.add(group, &[spec.get(name), role.field("template").get("spec")], role.labels(application), findings);
     }
     gang
 }
@@ -97,9 +100,36 @@ impl<'a> Role<'_, 'a> {
         all.into_iter().filter_map(|(name, value)| Some((name.strip_prefix(&prefix)?, value))).collect()
     }
 
-    fn group(&self, name: &str, count: u32, findings: &mut Findings) -> Option<GroupNeed> {
+    /// Returns the labels that the author gives to its pods. The operator passes on those of the application.
+    fn labels(&self, application: &ManifestField<'a>) -> Labels<'a> {
+        let mut all = labels::written(&self.field("template").get("metadata").get("labels"));
+        let properties = self.properties("spark.kubernetes.*.label.");
+        all.extend(properties.iter().filter_map(|(key, value)| Some((*key, value.as_str()?))));
+        let inherited = labels::written(&application.get("metadata").get("labels"));
+        all.extend(inherited.into_iter().filter(|(key, _)| *key != super::QUEUE_LABEL));
+        all.extend(labels::written(&self.field("labels")));
+        all
+    }
+
+    /// Returns the entries of its pods' node selector.
+    fn node_selector(&self, reading: Reading<'_>) -> Vec<(&'a str, ManifestField<'a>)> {
+        let own = self.field("nodeSelector").entries();
+        let template = self.field("template").get("spec").get("nodeSelector").entries();
+        let common = self.spec.get("nodeSelector").entries();
+        let common_properties = self.properties("spark.kubernetes.node.selector.");
+        let own_properties = self.properties("spark.kubernetes.*.node.selector.");
+        if reading.is_for_level_6 {
+            return [own, template, common, common_properties, own_properties].concat();
+        }
+        // A later value of a label replaces an earlier one.
+        let by_key: BTreeMap<_, _> =
+            [template, common_properties, common, own_properties, own].into_iter().flatten().collect();
+        by_key.into_iter().collect()
+    }
+
+    fn group(&self, name: &str, count: u32, reading: Reading<'_>, findings: &mut Findings) -> Option<GroupNeed> {
         let (part, template) = (self.spec.get(self.name), self.field("template").get("spec"));
-        pod::check(&template, findings);
+        pod::check_node_name(&template, findings);
         let file = self.property("spark.kubernetes.*.podTemplateFile");
         if file.is_set() {
             file.warn(format!("the file is ignored: write its content in spec.{}.template", self.name), findings);
@@ -116,13 +146,11 @@ impl<'a> Role<'_, 'a> {
         let mut first = template.get("initContainers").list(findings);
         first.extend(part.get("initContainers").list(findings));
         let all = Takes::together(running, pod::starting(first, findings));
-        let mut constraints = selectors::constraints(&[&part, &template, self.spec], findings);
-        for prefix in ["spark.kubernetes.node.selector.", "spark.kubernetes.*.node.selector."] {
-            for (label, value) in self.properties(prefix) {
-                constraints.selector.extend(selectors::equality(label, &value, findings));
-            }
-        }
-        pod::need(&part, name, count, &all, constraints, findings)
+        let node_selector = self.node_selector(reading);
+        let constraints = selectors::constraints(&[&part, &template, self.spec], &node_selector, reading, findings);
+        let mut group = pod::need(&part, name, count, &all, constraints, reading, findings)?;
+        rules::spark::parts(self.spec, self.name, findings).add_rules(&mut group, &all, reading, findings);
+        Some(group)
     }
 
     /// Returns the requests of Spark's own container.

@@ -3,10 +3,12 @@
 //! Like a manifest, it is read once, on submission, and stored as text beside what was read. So the
 //! planner parses nothing, and later releases can read templates by other rules.
 
+mod groups;
 mod rules;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use record::Record;
@@ -14,11 +16,12 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
 use super::field::{Findings, ManifestField};
-use super::{pod, selectors};
-use crate::ids::GroupName;
+use super::reading::Reading;
+use super::rules::{PodParts, ports};
+use super::{labels, pod, selectors};
 use crate::kubernetes::{PodConstraints, Takes};
 use crate::resources::Resources;
-use crate::workload::{SpecError, WorkloadSpec, is_fixed};
+use crate::workload::{SpecError, WorkloadSpec};
 
 /// The longest pod template, in bytes of JSON.
 pub const MAX_POD_TEMPLATE: usize = 64 * 1024;
@@ -43,7 +46,7 @@ struct PodAdditions {
     sidecars: Resources,
     /// The most that the pod requests at any time before its main container starts.
     start: Resources,
-    /// The demands of workers on their nodes.
+    /// The demands of workers on their nodes. The pod selectors are not resolved for any group yet.
     of_workers: Option<Arc<PodConstraints>>,
     /// Those of Ray's head and Spark's driver, which don't get the main container's devices.
     of_fixed: Option<Arc<PodConstraints>>,
@@ -51,13 +54,27 @@ struct PodAdditions {
     written_claims: Vec<String>,
     /// The names of the main container's variables.
     variables: Vec<String>,
+    /// The labels of the pods.
+    #[n(6, default, level = 7)]
+    labels: BTreeMap<String, String>,
+    /// True if the pods are in the network of their node.
+    #[n(7, default, level = 7)]
+    uses_host_network: bool,
+    /// True if the main container declares the port for Ray's metrics itself.
+    #[n(8, default, level = 7)]
+    has_metrics_port: bool,
+    /// True if the pods have resource claims.
+    #[n(9, default, level = 7)]
+    has_claims: bool,
 }
 
 impl PodTemplate {
     /// Reads a template.
     pub fn new(template: &Value) -> Self {
         let text = template.to_string();
-        let additions = (text.len() <= MAX_POD_TEMPLATE).then(|| read(template, &mut Findings::default())).flatten();
+        let additions = (text.len() <= MAX_POD_TEMPLATE)
+            .then(|| read(template, Reading::default(), &mut Findings::default()))
+            .flatten();
         Self { text, additions }
     }
 
@@ -75,17 +92,21 @@ impl PodTemplate {
             let problem = format!("it has {} bytes; at most {MAX_POD_TEMPLATE} are allowed", self.text.len());
             return vec![SpecError { field: FIELD.into(), problem }];
         }
-        self.findings().errors
+        self.findings(Reading::default()).errors
     }
 
     /// Returns what its author may not expect.
     pub fn warnings(&self) -> Vec<SpecError> {
-        self.findings().warnings
+        self.findings(Reading::default()).warnings
     }
 
-    fn findings(&self) -> Findings {
+    pub(super) fn read_again(&mut self, reading: Reading<'_>) {
+        self.additions = read(&self.object(), reading, &mut Findings::default());
+    }
+
+    pub(super) fn findings(&self, reading: Reading<'_>) -> Findings {
         let mut findings = Findings::default();
-        read(&self.object(), &mut findings);
+        read(&self.object(), reading, &mut findings);
         findings
     }
 
@@ -99,9 +120,8 @@ impl PodTemplate {
         }
     }
 
-    pub(in crate::workload) fn constraints_of(&self, group: &GroupName) -> Option<Arc<PodConstraints>> {
-        let additions = self.additions.as_ref()?;
-        if is_fixed(group) { additions.of_fixed.clone() } else { additions.of_workers.clone() }
+    pub(in crate::workload) fn has_claims(&self) -> bool {
+        self.additions.as_ref().is_some_and(|additions| additions.has_claims)
     }
 
     pub(in crate::workload) fn written_claims(&self) -> &[String] {
@@ -173,7 +193,7 @@ impl<'a> Containers<'a> {
 }
 
 /// Returns what a template adds, or `None` if it has errors.
-fn read(template: &Value, findings: &mut Findings) -> Option<PodAdditions> {
+fn read(template: &Value, reading: Reading<'_>, findings: &mut Findings) -> Option<PodAdditions> {
     let root = ManifestField::root(template, FIELD);
     let spec = root.get("spec");
     let containers = Containers::of(&spec, findings);
@@ -187,11 +207,16 @@ fn read(template: &Value, findings: &mut Findings) -> Option<PodAdditions> {
     let sidecars = starting.iter().filter(|(_, stays)| *stays).fold(Takes::default(), |all, (own, _)| all.plus(own));
     let without_main = Takes::together([], starting.clone());
     let with_main = Takes::together([main], starting);
-    let selected = selectors::constraints(&[&spec], findings);
-    let mut constraints =
-        |takes: &Takes| pod::need(&spec, MAIN_CONTAINER, 1, takes, selected.clone(), findings)?.constraints;
-    let of_workers = constraints(&with_main);
-    let of_fixed = constraints(&without_main);
+    let selected = selectors::of_pod(&spec, reading, findings);
+    let mut parts = PodParts::of(&spec, findings);
+    let of_workers = constraints(&parts, &with_main, selected.clone(), reading, findings);
+    let used = findings.on_submission(|findings| {
+        containers.others().flat_map(|other| other.get("resources").get("claims").list(findings)).collect::<Vec<_>>()
+    });
+    let used: Vec<_> = used.iter().map(|claim| claim.get("name").as_str()).collect();
+    parts.claims.retain(|claim| used.contains(&claim.get("name").as_str()));
+    let of_fixed = constraints(&parts, &without_main, selected, reading, findings);
+    let labels = labels::written(&root.get("metadata").get("labels"));
     let amounts = |takes: &Takes| Resources { cpu_milli: takes.cpu_milli, memory_mib: takes.memory_mib, gpu_milli: 0 };
     let variables = containers.main.iter().flat_map(|main| main.get("env").list(findings));
     let variables = variables.filter_map(|variable| Some(variable.get("name").as_str()?.to_owned())).collect();
@@ -202,8 +227,28 @@ fn read(template: &Value, findings: &mut Findings) -> Option<PodAdditions> {
         of_fixed,
         written_claims: written_claims(&spec, &containers, findings),
         variables,
+        labels: labels.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
+        uses_host_network: parts.uses_host_network,
+        has_metrics_port: containers.main.as_ref().is_some_and(ports::has_metrics_port),
+        has_claims: findings.has_claims,
     };
     findings.errors.is_empty().then_some(additions)
+}
+
+/// Returns the constraints of pods with these requests and node selectors.
+fn constraints(
+    parts: &PodParts<'_>,
+    takes: &Takes,
+    selected: PodConstraints,
+    reading: Reading<'_>,
+    findings: &mut Findings,
+) -> Option<Arc<PodConstraints>> {
+    let mut need = pod::need(&parts.spec, MAIN_CONTAINER, 1, takes, selected, reading, findings)?;
+    parts.add_rules(&mut need, takes, reading, findings);
+    if need.each.gpu_milli > 0 {
+        findings.on_submission(|findings| parts.spec.get("resourceClaims").report(rules::ACCELERATORS, findings));
+    }
+    need.constraints
 }
 
 fn written_claims(spec: &ManifestField<'_>, containers: &Containers<'_>, findings: &mut Findings) -> Vec<String> {

@@ -10,11 +10,12 @@ use crate::workload::volumes::mount_path_problem;
 /// The largest number of containers beside the main one.
 const MAX_CONTAINERS: usize = 16;
 
+pub(super) const ACCELERATORS: &str = "the group has the member's accelerators: set its gpus and gpu instead";
 const RETRIES: &str = "each retry is a new attempt: set spec.retries instead";
 const PRIORITY: &str = "the agent's settings choose the priority class: set spec.priority instead";
 const HOST_NAME: &str = "members find each other by the host names that Tidewater gives them: leave it out";
 /// Fields of a pod, each with the reason and the remedy.
-const POD_FIELDS: [(&str, &str); 16] = [
+const POD_FIELDS: [(&str, &str); 15] = [
     ("restartPolicy", RETRIES),
     ("terminationGracePeriodSeconds", "set spec.gracePeriod instead"),
     ("priority", PRIORITY),
@@ -27,7 +28,6 @@ const POD_FIELDS: [(&str, &str); 16] = [
     ("setHostnameAsFQDN", HOST_NAME),
     ("subdomain", HOST_NAME),
     ("resources", "a pod has the resources of its group and its sidecars: set them there"),
-    ("resourceClaims", "quota can't count the devices of resource claims: set the group's gpus instead"),
     ("overhead", "Kubernetes sets it from the runtime class: leave it out"),
     ("ephemeralContainers", "a new pod can't have them: leave it out"),
     ("serviceAccount", "it is deprecated: write serviceAccountName"),
@@ -150,13 +150,12 @@ fn check_other(container: &ManifestField<'_>, findings: &mut Findings) {
 fn check_any(container: &ManifestField<'_>, findings: &mut Findings) {
     let resources = container.get("resources");
     container.get("restartPolicyRules").reject(RETRIES, findings);
-    resources.get("claims").reject("quota can't count the devices of resource claims: leave it out", findings);
     let amounts = [resources.get("limits"), resources.get("requests")];
     let mut named = amounts.iter().flat_map(ManifestField::entries);
     if let Some((_, device)) =
         named.find(|(name, _)| name.starts_with("nvidia.com/gpu") || super::super::accelerators::is_device(name))
     {
-        device.report("the group has the member's accelerators: set its gpus and gpu instead", findings);
+        device.report(ACCELERATORS, findings);
     }
     for name in container.get("env").list(findings).iter().map(|variable| variable.get("name")) {
         if name.as_str().is_some_and(|name| name.starts_with("TIDEWATER_") || name == "NVIDIA_VISIBLE_DEVICES") {

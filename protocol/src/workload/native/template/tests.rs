@@ -76,7 +76,6 @@ fn forbidden_fields_get_one_error_each() {
         (json!({"spec": {"nodeName": "n"}}), ".spec.nodeName"),
         (json!({"spec": {"restartPolicy": "Always"}}), ".spec.restartPolicy"),
         (json!({"spec": {"resources": {"limits": {"cpu": 64}}}}), ".spec.resources"),
-        (json!({"spec": {"resourceClaims": [{"name": "gpus"}]}}), ".spec.resourceClaims"),
         (json!({"spec": {"volumes": [{"name": "token-0"}, {"name": "token-ring"}]}}), ".spec.volumes[0].name"),
         (json!({"spec": {"containers": [{"name": "trainer"}]}}), ".spec.containers[0]"),
         (json!({"spec": {"containers": [{"name": "main"}, {"name": "main"}]}}), ".spec.containers[1].name"),

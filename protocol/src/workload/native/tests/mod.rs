@@ -2,7 +2,9 @@
 
 use serde_json::{Value, json};
 
+mod claims;
 mod readings;
+mod rules;
 
 use super::*;
 use crate::sku::Sku;
@@ -154,7 +156,6 @@ fn conflicting_or_uncountable_fields_are_rejected() {
         with(job(), &format!("{pod}/containers"), json!([])),
         with(job(), &format!("{pod}/containers/0/resources/limits"), json!({"nvidia.com/gpu": 0.5})),
         with(job(), &format!("{pod}/containers/0/resources/limits"), json!({"nvidia.com/mig-1g.10gb": "500m"})),
-        with(job(), &format!("{pod}/resourceClaims"), json!([{"name": "gpu"}])),
         with(job(), &format!("{pod}/containers/0/resources/requests/cpu").replace("/0/", "/0/"), json!("two")),
         with(job(), "/spec/parallelism", json!(0)),
         with(job(), "/spec/parallelism", json!(-1)),

@@ -1,13 +1,14 @@
-//! Lays out the ConfigMaps and Services that come with a manifest.
+//! Lays out the ConfigMaps, Services and ResourceClaimTemplates that come with a workload.
 //!
-//! ConfigMaps get names of their attempt, because jobs often use one name for different contents. Services keep
-//! theirs, which programs look up.
+//! ConfigMaps and claim templates get names of their attempt, because jobs often use one name for different contents.
+//! Services keep theirs, which programs look up.
 
-use protocol::workload::{Companion, CompanionKind, visit_config_maps};
+use protocol::workload::{Companion, CompanionKind, visit_claim_templates, visit_config_maps};
 use serde_json::{Value, json};
 
 use super::super::super::kinds::{Kind, Manifest};
 use super::super::super::labels::ATTEMPT;
+use super::super::fields::{map, merge};
 use super::super::layout::Layout;
 use super::super::names::name;
 
@@ -29,6 +30,21 @@ impl Layout<'_> {
         });
     }
 
+    /// Returns the attempt's name for a claim template, if that came with the workload.
+    fn claim_template_name(&self, written: &str) -> Option<String> {
+        let index = self.order.spec.objects.iter().position(|own| own.is_claim_template() && own.name == written)?;
+        Some(name(self.order, &format!("claim-{index}"), 63))
+    }
+
+    /// Makes a manifest or a pod template refer to the attempt's own claim templates.
+    pub(in super::super) fn use_own_claim_templates(&self, object: &mut Value) {
+        visit_claim_templates(object, &mut |name| {
+            if let Some(own) = self.claim_template_name(name) {
+                *name = own;
+            }
+        });
+    }
+
     /// Returns the objects that come with the manifest. `main` is the name of its own object.
     pub(in super::super) fn companions(&self, main: &str) -> Vec<Manifest> {
         self.order.spec.objects.iter().filter_map(|companion| self.companion(companion, main)).collect()
@@ -39,6 +55,12 @@ impl Layout<'_> {
         let (kind, name) = match companion.kind {
             CompanionKind::ConfigMap => (Kind::ConfigMap, self.config_map_name(&companion.name)),
             CompanionKind::Service => (Kind::Service, companion.name.clone()),
+            CompanionKind::ResourceClaimTemplate => {
+                // The labels of a claim show that the attempt holds its devices.
+                let metadata = map(&mut object["spec"]).entry("metadata").or_insert(Value::Null);
+                merge(map(metadata).entry("labels").or_insert(Value::Null), self.labels());
+                (Kind::ResourceClaimTemplate, self.claim_template_name(&companion.name)?)
+            }
         };
         object["metadata"] = self.native_metadata(&object, &name, self.labels());
         if let Some(Value::Object(selector)) = object.pointer_mut("/spec/selector") {

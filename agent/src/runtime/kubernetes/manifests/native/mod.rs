@@ -40,6 +40,7 @@ pub(super) fn objects(
     let mut object = manifest.object();
     layout.use_own_config_maps(&mut object);
     priority::replace_classes(&mut object, &layout.rules.priority_classes);
+    layout.use_own_claim_templates(&mut object);
     let mut made = match framework {
         Framework::Batch => job::objects(layout, object),
         Framework::Ray => ray::objects(layout, object),

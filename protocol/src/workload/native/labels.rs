@@ -1,0 +1,157 @@
+//! The labels of members, and the selectors that depend on them.
+
+use std::sync::{Arc, LazyLock};
+
+use super::field::ManifestField;
+use crate::ids::GroupName;
+use crate::kubernetes::{LabelOperator, LabelRequirement, LabelSet, OWN_VALUE, PodRules};
+use crate::workload::{Framework, WorkloadSpec, is_fixed};
+
+/// Stands for the value that the pod itself has, until [`GroupLabels::resolve`] replaces it.
+pub(super) const SAME_VALUE: &str = "<same>";
+/// The labels of a pod with the name of its Job.
+pub(super) const JOB_NAME: [&str; 2] = ["job-name", "batch.kubernetes.io/job-name"];
+/// The labels by which Kubernetes ties pods to one Job.
+pub(super) const JOB_LABELS: [&str; 4] =
+    ["controller-uid", "batch.kubernetes.io/controller-uid", JOB_NAME[0], JOB_NAME[1]];
+
+const WORKLOAD: &str = "tidewater.dev/workload";
+const GROUP: &str = "tidewater.dev/group";
+const ATTEMPT: &str = "tidewater.dev/attempt";
+const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
+
+/// Labels whose values differ within a group or are chosen in the cluster, and the framework whose pods have them.
+const UNPREDICTABLE: [(&str, Option<Framework>); 10] = [
+    ("batch.kubernetes.io/job-completion-index", Some(Framework::Batch)),
+    ("ray.io/identifier", Some(Framework::Ray)),
+    ("ray.io/replica-host-index", Some(Framework::Ray)),
+    ("ray.io/worker-group-replica-index", Some(Framework::Ray)),
+    ("ray.io/worker-group-replica-name", Some(Framework::Ray)),
+    ("spark-exec-id", Some(Framework::Spark)),
+    ("spark-exec-resourceprofile-id", Some(Framework::Spark)),
+    ("spark-version", Some(Framework::Spark)),
+    ("tidewater.dev/cluster", None),
+    ("tidewater.dev/federation", None),
+];
+/// The labels of KubeRay that a template can replace.
+const RAY_DEFAULTS: [(&str, &str); 3] = [
+    ("app.kubernetes.io/created-by", "kuberay-operator"),
+    ("app.kubernetes.io/name", "kuberay"),
+    ("ray.io/is-ray-node", "yes"),
+];
+
+/// Keys and values of labels. The last value of a key counts.
+pub(super) type Labels<'a> = Vec<(&'a str, &'a str)>;
+
+/// Returns the labels in a mapping.
+pub(super) fn written<'a>(field: &ManifestField<'a>) -> Labels<'a> {
+    let entries = field.value().and_then(serde_json::Value::as_object).into_iter().flatten();
+    entries.filter_map(|(key, value)| Some((key.as_str(), value.as_str()?))).collect()
+}
+
+/// Returns the labels of a group's pods: those of their author and of their controller.
+pub(super) fn of_pods<'a>(framework: Framework, group: &'a GroupName, mut labels: Labels<'a>) -> Arc<LabelSet> {
+    static OF_JOB: LazyLock<Arc<LabelSet>> =
+        LazyLock::new(|| Arc::new(JOB_LABELS.into_iter().map(|key| (key, OWN_VALUE)).collect()));
+    // The agent replaces these.
+    labels.retain(|(key, _)| ![WORKLOAD, GROUP, ATTEMPT, MANAGED_BY].contains(key));
+    let defaults: &[(&str, &str)] = match framework {
+        Framework::Batch if labels.is_empty() => return Arc::clone(&OF_JOB),
+        Framework::Batch => &JOB_LABELS.map(|key| (key, OWN_VALUE)),
+        Framework::Ray => {
+            let (role, name) = if is_fixed(group) { ("head", "headgroup") } else { ("worker", group.as_str()) };
+            labels.extend([("ray.io/cluster", OWN_VALUE), ("ray.io/group", name), ("ray.io/node-type", role)]);
+            &RAY_DEFAULTS
+        }
+        Framework::Spark => {
+            labels.extend([
+                ("spark-app-name", OWN_VALUE),
+                ("spark-app-selector", OWN_VALUE),
+                ("spark-role", spark_role(group)),
+                ("sparkoperator.k8s.io/app-name", OWN_VALUE),
+                ("sparkoperator.k8s.io/launched-by-spark-operator", "true"),
+                ("sparkoperator.k8s.io/submission-id", OWN_VALUE),
+            ]);
+            &[]
+        }
+    };
+    Arc::new(defaults.iter().copied().chain(labels).collect())
+}
+
+/// Returns a group's role, as in the names of Spark's properties.
+pub(super) fn spark_role(group: &GroupName) -> &'static str {
+    if is_fixed(group) { "driver" } else { "executor" }
+}
+
+impl WorkloadSpec {
+    /// Returns the labels that a group's pods get from their author and their controller. A manifest that was stored
+    /// below feature level 7 has only the latter.
+    pub fn labels_of(&self, group: &GroupName) -> Option<Arc<LabelSet>> {
+        if let Some(stored) = self.manifest.as_ref().and_then(|manifest| manifest.gang()?.labels.get(group)) {
+            return Some(Arc::clone(stored));
+        }
+        let mut labels: Labels<'_> = self.pod_template.iter().flat_map(|template| template.labels()).collect();
+        if let Some(spark) = &self.spark {
+            let prefix = format!("spark.kubernetes.{}.label.", spark_role(group));
+            labels.extend(spark.conf.iter().filter_map(|(key, value)| Some((key.strip_prefix(&prefix)?, &**value))));
+        }
+        Some(of_pods(self.framework().ok()?, group, labels))
+    }
+}
+
+/// The labels of one group's pods.
+pub(super) struct GroupLabels<'a> {
+    pub(super) framework: Framework,
+    pub(super) group: &'a GroupName,
+    pub(super) labels: &'a LabelSet,
+    /// True if the attempt has a Job for each of several groups.
+    pub(super) has_several_jobs: bool,
+}
+
+impl GroupLabels<'_> {
+    /// Replaces [`SAME_VALUE`] in all selectors, and drops the terms that can't be planned. Returns true if it kept all.
+    pub(super) fn resolve(&self, rules: &mut PodRules) -> bool {
+        let mut is_complete = true;
+        let mut keep = |selector: &mut Option<Vec<LabelRequirement>>| {
+            let Some(written) = selector else { return true };
+            let resolved: Option<Vec<_>> = written.iter().map(|requirement| self.conditions(requirement)).collect();
+            *selector = resolved.map(|conditions| conditions.concat());
+            is_complete &= selector.is_some();
+            selector.is_some()
+        };
+        rules.affinity.retain_mut(|term| keep(&mut term.selector));
+        rules.anti_affinity.retain_mut(|term| keep(&mut term.selector));
+        rules.spread.retain_mut(|constraint| keep(&mut constraint.selector));
+        is_complete
+    }
+
+    /// Returns the conditions that a requirement stands for, or `None` if it can't be planned.
+    fn conditions(&self, requirement: &LabelRequirement) -> Option<Vec<LabelRequirement>> {
+        let key = requirement.key.as_str();
+        let unpredictable = UNPREDICTABLE.iter().find(|(label, _)| *label == key);
+        if requirement.values != [SAME_VALUE] {
+            return unpredictable.is_none().then(|| vec![requirement.clone()]);
+        }
+        if unpredictable.is_some_and(|(_, framework)| framework.is_none_or(|only| only == self.framework)) {
+            return None;
+        }
+        let operator = requirement.operator;
+        let with = |key: &str, value: &str| LabelRequirement { operator, ..LabelRequirement::equals(key, value) };
+        let is_of_job = self.framework == Framework::Batch && JOB_LABELS.contains(&key);
+        Some(match (key, self.labels.get(key)) {
+            // Names would give each job of a sweep a gang of its own. A workload has one attempt at a time.
+            (WORKLOAD | ATTEMPT, _) => vec![with(ATTEMPT, OWN_VALUE)],
+            (_, Some(name)) if is_of_job && name != OWN_VALUE => vec![with(JOB_LABELS[0], OWN_VALUE)],
+            (GROUP, _) => vec![with(GROUP, self.group.as_str())],
+            (MANAGED_BY, _) => vec![with(MANAGED_BY, "tidewater")],
+            _ if is_of_job && self.has_several_jobs => match operator {
+                LabelOperator::In => vec![with(key, OWN_VALUE), with(GROUP, self.group.as_str())],
+                // No selector expresses "another attempt or another group".
+                _ => return None,
+            },
+            (_, Some(value)) => vec![with(key, value)],
+            // Kubernetes ignores a key that the pod does not have.
+            (_, None) => vec![],
+        })
+    }
+}

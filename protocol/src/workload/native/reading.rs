@@ -1,0 +1,100 @@
+//! Reads the pods of a workload in its context: its name, its claim templates, and the feature level.
+
+use super::field::Findings;
+use super::{FIELD, NativeManifest, read, rules};
+use crate::ids::{GroupName, WorkloadName};
+use crate::kubernetes::{ObjectKind, PodConstraints};
+use crate::workload::{Companion, GroupNeed, SpecError, WorkloadSpec};
+
+/// What a reader knows besides the manifest or the pod template.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Reading<'a> {
+    /// The workload's name. By default it is that of the manifest.
+    pub(super) name: Option<&'a str>,
+    /// The objects that come with the workload.
+    pub(super) objects: &'a [Companion],
+    /// True to read only what 0.2.0 reads. Its planner finds no node for a label that its agents don't report.
+    pub(super) is_for_level_6: bool,
+}
+
+impl NativeManifest {
+    /// Reads the manifest again as 0.2.0 does, without what feature level 7 adds.
+    ///
+    /// # Errors
+    /// The workload can't run below that level.
+    pub fn for_level_6(&mut self) -> Result<(), Vec<SpecError>> {
+        let reading = Reading { is_for_level_6: true, ..Reading::default() };
+        let mut findings = Findings::default();
+        self.gang = Some(read(&self.object(), FIELD, reading, &mut findings).ok_or(findings.errors)?);
+        Ok(())
+    }
+
+    fn has_unplanned_rules(&self, reading: Reading<'_>) -> bool {
+        let mut findings = Findings::default();
+        let latest = read(&self.object(), FIELD, reading, &mut findings);
+        let Some((stored, latest)) = self.gang.as_ref().zip(latest) else { return true };
+        findings.has_unplanned_rules
+            || stored.groups.iter().zip(&latest.groups).any(|(stored, latest)| lacks_rules(stored, latest))
+    }
+}
+
+/// Returns true if the stored reading of a group admits nodes that the latest one excludes.
+fn lacks_rules(stored: &GroupNeed, latest: &GroupNeed) -> bool {
+    let Some(latest) = &latest.constraints else { return false };
+    let none = PodConstraints::default();
+    let stored = stored.constraints.as_deref().unwrap_or(&none);
+    // Rules are stored completely or not at all.
+    (latest.rules.is_some() && stored.rules.is_none())
+        || latest.selector.iter().any(|requirement| !stored.selector.contains(requirement))
+        || latest.terms != stored.terms
+        || latest.resources != stored.resources
+}
+
+impl WorkloadSpec {
+    /// Reads its manifest or pod template again, now that its name and its claim templates are known.
+    pub fn read_pods(&mut self, name: &WorkloadName) {
+        let reading = Reading { name: Some(name.as_str()), objects: &self.objects, is_for_level_6: false };
+        if let Some(manifest) = &mut self.manifest {
+            manifest.gang = read(&manifest.object(), FIELD, reading, &mut Findings::default());
+        }
+        if let Some(template) = self.pod_template.as_mut().filter(|_| !reading.objects.is_empty()) {
+            template.read_again(reading);
+        }
+    }
+
+    /// Returns the errors in the scheduling rules and claim templates of its pods. It is meant for new submissions
+    /// only, because earlier releases stored such workloads.
+    pub fn pod_rule_problems(&self) -> Vec<SpecError> {
+        let mut findings = match &self.pod_template {
+            Some(template) => template.findings(self.reading()),
+            None => Findings::default(),
+        };
+        if let Some(manifest) = &self.manifest {
+            read(&manifest.object(), FIELD, self.reading(), &mut findings);
+        }
+        findings.on_submission(|findings| rules::check_claim_templates(&self.objects, findings));
+        // Several groups may have read the same field.
+        let mut seen = std::collections::BTreeSet::new();
+        findings.submission_errors.retain(|error| seen.insert(error.field.clone()));
+        findings.submission_errors
+    }
+
+    /// Returns true if its pods have a hard rule that the planner does not know: one that can't be planned, or one
+    /// that was left out below feature level 7. It parses the manifest, and needs the contents of `objects`.
+    pub fn has_unplanned_rules(&self) -> bool {
+        self.manifest.as_ref().is_some_and(|manifest| manifest.has_unplanned_rules(self.reading()))
+            || self.pod_template.as_ref().is_some_and(|template| template.has_unplanned_rules(self))
+            || self.spark.as_ref().is_some_and(|spark| spark.conf.keys().any(|name| rules::spark::is_rule(name)))
+    }
+
+    /// Returns true if a group gets its GPUs from the workload's own claim templates.
+    pub fn claims_gpus(&self, group: &GroupName) -> bool {
+        let constraints = self.constraints_of(group);
+        let mut objects = constraints.iter().flat_map(|own| &own.rules).flat_map(|rules| &rules.objects);
+        objects.any(|used| used.kind == ObjectKind::DeviceClass && rules::GPU_CLASSES.contains(&used.name.as_str()))
+    }
+
+    pub(super) fn reading(&self) -> Reading<'_> {
+        Reading { objects: &self.objects, ..Reading::default() }
+    }
+}

@@ -28,7 +28,9 @@ pub(super) async fn find(
     nodes: &PlacedNodes,
 ) -> Result<GangDevices, AttemptState> {
     let mut devices = GangDevices::new();
-    for placement in order.placement.iter().filter(|placement| placement.each.gpu_milli > 0) {
+    // A manifest with its own claim for GPUs already says how to request them.
+    let needs_request = |placed: &&GroupPlacement| placed.each.gpu_milli > 0 && !order.spec.claims_gpus(&placed.group);
+    for placement in order.placement.iter().filter(needs_request) {
         let Some(first) = placement.nodes.first() else { continue };
         let slices = match has_resource_slices(context).await? {
             true => read_slices(context, &first.node).await?,

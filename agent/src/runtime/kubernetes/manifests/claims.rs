@@ -9,18 +9,25 @@ use serde_json::{Value, json};
 
 use super::super::kinds::{Kind, Manifest};
 use super::super::records::launch_context::{GroupClaim, GroupDevices};
+use super::fields::list;
 use super::layout::Layout;
 use super::names::name;
 use crate::kube::DRIVER;
 
 /// The name of the claim in its pod, and of the only request in the claim.
 const CLAIM: &str = "gpus";
+/// Its name in a pod that has claims of its author, who can't choose this one.
+const RESERVED_CLAIM: &str = "tidewater-gpus";
 
 impl Layout<'_> {
     /// Returns the devices of a group, if claims allocate them.
     pub(super) fn claim(&self, placement: &GroupPlacement) -> Option<(&GroupDevices, &GroupClaim)> {
         let devices = self.devices.get(&placement.group)?;
         Some((devices, devices.claim.as_ref()?))
+    }
+
+    fn claim_name(&self) -> &'static str {
+        if self.order.spec.features().resource_claims { RESERVED_CLAIM } else { CLAIM }
     }
 
     fn template_name(&self, placement: &GroupPlacement) -> String {
@@ -55,14 +62,30 @@ impl Layout<'_> {
     /// Returns the `resourceClaims` of a group's pods.
     pub(super) fn pod_claims(&self, placement: &GroupPlacement) -> Option<Value> {
         self.claim(placement)?;
-        Some(json!([{"name": CLAIM, "resourceClaimTemplateName": self.template_name(placement)}]))
+        Some(json!([{"name": self.claim_name(), "resourceClaimTemplateName": self.template_name(placement)}]))
     }
 
     /// Returns the `claims` of the container that uses the devices.
     pub(super) fn container_claims(&self, placement: &GroupPlacement) -> Option<Value> {
         self.claim(placement)?;
-        Some(json!([{"name": CLAIM}]))
+        Some(json!([{"name": self.claim_name()}]))
     }
+}
+
+/// Adds claims to those of a pod or a container, unless it has them.
+pub(super) fn add_claims(existing: &mut Value, claims: &Value) {
+    for claim in claims.as_array().into_iter().flatten() {
+        let existing = list(existing);
+        if !existing.contains(claim) {
+            existing.push(claim.clone());
+        }
+    }
+}
+
+/// Removes the claims of a pod that none of these containers uses.
+pub(super) fn keep_used_claims(claims: &mut Value, containers: &[Value]) {
+    let used = || containers.iter().filter_map(|container| container["resources"]["claims"].as_array()).flatten();
+    list(claims).retain(|claim| used().any(|used| used["name"] == claim["name"]));
 }
 
 /// Returns the CEL expression that selects the claim's devices within their class. JSON strings are

@@ -68,7 +68,7 @@ pub struct Manifests {
     pub tokens: Vec<Manifest>,
     /// The Secret with the token of its Ray cluster, if it has one.
     pub ray_token: Option<Manifest>,
-    /// The ConfigMaps and Services that came with the main object. They are created before it.
+    /// The objects that came with the main object. They are created before it.
     pub companions: Vec<Manifest>,
     /// The other objects, in the order in which they are created.
     pub objects: Vec<Manifest>,

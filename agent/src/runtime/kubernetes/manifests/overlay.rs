@@ -6,6 +6,7 @@ use protocol::control::GroupPlacement;
 use protocol::workload::{MAIN_CONTAINER, WorkloadSpec, is_fixed};
 use serde_json::{Value, json};
 
+use super::claims::keep_used_claims;
 use super::fields::{list, map, push, remove, remove_nulls, variable};
 use super::layout::Layout;
 
@@ -39,6 +40,7 @@ impl Layout<'_> {
     /// Lays the workload's template over that of a group, which has only its main container so far.
     pub(super) fn apply_overlay(&self, template: &mut Value, placement: &GroupPlacement) {
         let Some(mut overlay) = overlay_of(&self.order.spec) else { return };
+        self.use_own_claim_templates(&mut overlay);
         let mut spec = map(&mut overlay["spec"]).clone();
         let mut take = |field: &str| std::mem::take(list(&mut spec.remove(field).unwrap_or_default()));
         let mut others = take("initContainers");
@@ -52,6 +54,10 @@ impl Layout<'_> {
                 container["restartPolicy"] = json!("Always");
                 others.push(container);
             }
+        }
+        if let Some(claims) = spec.get_mut("resourceClaims").filter(|_| is_fixed(&placement.group)) {
+            // Kubernetes would allocate the main container's devices, although it does not get them.
+            keep_used_claims(claims, &others);
         }
         if !others.is_empty() {
             template["spec"]["initContainers"] =

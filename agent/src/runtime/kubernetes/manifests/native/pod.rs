@@ -5,6 +5,7 @@ use protocol::kubernetes::{GPU, SLICE};
 use protocol::workload::DEFAULT_REQUESTS_ANNOTATION;
 use serde_json::{Value, json};
 
+use super::super::claims::add_claims;
 use super::super::error::ManifestError;
 use super::super::fields::{list, map, member_variable, merge, push, remove};
 use super::super::guard::DefaultCommand;
@@ -103,7 +104,7 @@ impl Layout<'_> {
         let Some(devices) = self.devices.get(&placement.group) else { return };
         let claims = self.container_claims(placement);
         if let Some(claims) = self.pod_claims(placement) {
-            template["spec"]["resourceClaims"] = claims;
+            add_claims(&mut template["spec"]["resourceClaims"], &claims);
         }
         for kind in ["initContainers", "containers"] {
             for container in template["spec"][kind].as_array_mut().into_iter().flatten() {
@@ -122,7 +123,7 @@ impl Layout<'_> {
                 // The pod has one claim for all its devices. Each container that requested some may
                 // use them.
                 if let Some(claims) = claims.as_ref().filter(|_| asks) {
-                    container["resources"]["claims"] = claims.clone();
+                    add_claims(&mut container["resources"]["claims"], claims);
                 }
             }
         }

@@ -63,7 +63,8 @@ pub(super) fn objects(layout: &Layout<'_>, mut object: Value) -> Result<Framewor
         let hosts = worker["numOfHosts"].as_u64().unwrap_or(1).max(1);
         let replicas = u64::from(placement.members()) / hosts;
         merge(worker, json!({"replicas": replicas, "minReplicas": replicas, "maxReplicas": replicas}));
-        if layout.claim(placement).is_some() && worker["rayStartParams"]["num-gpus"].is_null() {
+        let claims_gpus = layout.claim(placement).is_some() || order.spec.claims_gpus(&placement.group);
+        if claims_gpus && worker["rayStartParams"]["num-gpus"].is_null() {
             // KubeRay does not count devices of claims.
             worker["rayStartParams"]["num-gpus"] = json!(placement.each.gpus().to_string());
         }

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::super::super::kinds::{Kind, Manifest};
 use super::super::super::records::launch_context::SparkSubmitter;
+use super::super::claims::add_claims;
 use super::super::error::ManifestError;
 use super::super::fields::{list, map, merge, remove};
 use super::super::guard::DefaultCommand;
@@ -106,14 +107,14 @@ fn adapt_part(
     }
     // Spark's own CPU and memory take precedence. Devices are set here under the names that their
     // nodes use.
-    if placement.each.gpu_milli > 0 {
+    if placement.each.gpu_milli > 0 && !layout.order.spec.claims_gpus(&placement.group) {
         let resources = layout.resources(placement)?;
         for kind in ["requests", "limits"] {
             let mut devices = resources[kind].clone();
             remove(&mut devices, &["cpu", "memory"]);
             merge(&mut main["resources"][kind], devices);
         }
-        merge(&mut main["resources"], json!({"claims": resources["claims"]}));
+        add_claims(&mut main["resources"]["claims"], &resources["claims"]);
     }
     layout.adapt_template(
         template,

@@ -271,3 +271,60 @@ fn custom_submitter_blocks_disruption_and_inherits_selector() {
     assert_eq!(submitter["metadata"]["annotations"]["karpenter.sh/do-not-disrupt"], "true");
     assert_eq!(submitter["spec"]["nodeSelector"], json!({"kubernetes.io/arch": "amd64"}));
 }
+
+fn claim_template(class: &str) -> Value {
+    let devices = json!({"requests": [{"name": "r", "exactly": {"deviceClassName": class}}]});
+    json!({"kind": "ResourceClaimTemplate", "metadata": {"name": "t"}, "spec": {"spec": {"devices": devices}}})
+}
+
+fn own_claims() -> Value {
+    json!([{"name": "gpus", "resourceClaimTemplateName": "t"}])
+}
+
+#[test]
+fn own_claims_stay_beside_the_agents() {
+    let mut object = job();
+    object["spec"]["template"]["spec"]["resourceClaims"] = own_claims();
+    object["spec"]["template"]["spec"]["containers"][0]["resources"]["claims"] = json!([{"name": "gpus"}]);
+    let spec = json!({"manifest": object, "objects": [claim_template("nic")]});
+    let order = order("mine", spec, &[("workers", &[("n1", 2)])]);
+    let claim = Some(GroupClaim { products: vec!["H100".into()], profile: None });
+    let devices = GroupDevices { resource: "gpu.nvidia.com".into(), parts: None, claim };
+    let context = with_devices([(order.placement[0].group.clone(), devices)].into());
+    let made = Manifests::of(&order, &settings(), &context, None, PodSecurity::Usual).unwrap();
+    let template = &made.companions[0];
+    assert_ne!(template.name, "t");
+    assert_eq!(template.object["spec"]["metadata"]["labels"]["tidewater.dev/attempt"], order.attempt.to_string());
+    let pod = &made.samples[0].object["spec"];
+    assert_eq!(pod["resourceClaims"][0]["resourceClaimTemplateName"], template.name);
+    assert_eq!(pod["resourceClaims"][1]["resourceClaimTemplateName"], made.objects[0].name);
+    assert_eq!(pod["containers"][0]["resources"]["claims"], json!([{"name": "gpus"}, {"name": "tidewater-gpus"}]));
+}
+
+#[test]
+fn claimed_gpus_are_not_requested_again() {
+    let mut order = an_application();
+    let mut object = order.spec.manifest.as_ref().unwrap().object();
+    object["spec"]["executor"] = json!({"template": {"spec": {"resourceClaims": own_claims()}}});
+    order.spec =
+        serde_json::from_value(json!({"manifest": object, "objects": [claim_template("gpu.nvidia.com")]})).unwrap();
+    order.spec.read_pods(&order.key.name);
+    let made = of(&order, &settings()).unwrap();
+    let pod = &made.samples[1].object["spec"];
+    assert_eq!(pod["resourceClaims"], json!([{"name": "gpus", "resourceClaimTemplateName": made.companions[0].name}]));
+    assert!(!pod["containers"].to_string().contains("nvidia.com/gpu"), "{pod}");
+}
+
+#[test]
+fn only_workers_get_claims_of_pod_template() {
+    let size = json!({"cpu": 1, "memory": "1Gi"});
+    let spec = json!({
+        "ray": {"entrypoint": "true", "image": "ray", "head": size, "workers": [size]},
+        "podTemplate": {"spec": {"resourceClaims": own_claims()}},
+        "objects": [claim_template("nic")],
+    });
+    let made = of(&order("mine", spec, &[("head", &[("n1", 1)]), ("workers", &[("n1", 1)])]), &settings()).unwrap();
+    let template = |pod: usize| &made.samples[pod].object["spec"]["resourceClaims"][0]["resourceClaimTemplateName"];
+    assert!(template(0).is_null());
+    assert_eq!(*template(1), made.companions[0].name);
+}

@@ -89,6 +89,11 @@ impl AttemptContext {
         }
     }
 
+    /// Notes that the workload itself has resource claims.
+    pub(super) fn note_own_claims(&self) {
+        self.uses_claims.store(true, Ordering::Release);
+    }
+
     /// Returns whether resource claims allocate the attempt's devices.
     pub(super) fn uses_claims(&self) -> bool {
         self.uses_claims.load(Ordering::Acquire)

@@ -92,6 +92,9 @@ pub(super) async fn run(context: AttemptContext, origin: Origin) {
     if let Some(namespace) = &scope.namespace {
         context.shared.seen.expect_namespace(context.attempt, namespace);
     }
+    if origin.order().is_some_and(|order| order.spec.features().resource_claims) {
+        context.note_own_claims();
+    }
     let ending = match origin {
         Origin::Ordered(launch) => Box::pin(live(&context, Start::Launch(&launch))).await,
         Origin::Recorded(record, missing_pods) => {

@@ -13,9 +13,14 @@ pub type Label = Arc<(String, String)>;
 
 /// Labels, sorted by key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Record)]
-pub struct LabelSet(Vec<Label>);
+pub struct LabelSet(pub(super) Vec<Label>);
 
 impl LabelSet {
+    /// Returns `None` unless the keys are strictly ascending.
+    pub(super) fn from_sorted(labels: Vec<Label>) -> Option<Self> {
+        labels.is_sorted_by(|first, second| first.0 < second.0).then_some(Self(labels))
+    }
+
     /// Returns the value of a label.
     pub fn get(&self, key: &str) -> Option<&String> {
         let index = self.0.binary_search_by(|label| label.0.as_str().cmp(key)).ok()?;

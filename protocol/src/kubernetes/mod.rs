@@ -2,6 +2,8 @@
 //! running pods and nodes, the coordinator to read manifests, so both get the same result.
 
 mod facts;
+mod facts_frame;
+mod interner;
 mod label_set;
 mod labels;
 mod names;
@@ -11,6 +13,8 @@ mod quantity;
 mod scheduling;
 
 pub use facts::{CountedResource, ForeignPod, NodeFacts, ObjectFacts, ObjectKey};
+pub use facts_frame::{BadFacts, FactChange, FactsFrame, MAX_FOREIGN_PODS, MAX_OBJECTS};
+pub use interner::Interner;
 pub use label_set::{Label, LabelSet};
 pub use labels::*;
 pub use names::{is_dns_name, is_extended, is_label_key, is_label_value, is_other_accelerator};

@@ -14,6 +14,7 @@ use crate::ids::{
     AttemptId, ClusterName, CommandNumber, GroupName, Incarnation, NodeName, Region, ReplicaId, Term, UnixMs,
     WorkloadKey,
 };
+use crate::kubernetes::FactsFrame;
 use crate::resources::Resources;
 use crate::sku::Sku;
 use crate::workload::{Features, Framework, WorkloadSpec};
@@ -334,6 +335,8 @@ pub enum AgentMessage {
     Capacity(CapacityFrame),
     /// The agent's setup. It is sent in each session, and again when it changes.
     Setup(AgentSetup),
+    /// The scheduling facts of a Kubernetes cluster. They precede the capacity of their nodes.
+    Facts(FactsFrame),
 }
 
 /// The facts about an agent's installation of which operators may have to be warned.

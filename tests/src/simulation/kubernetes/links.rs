@@ -89,7 +89,10 @@ impl World {
                 let text = format!("agent {} says hello: command {last_command}, attempts {held:?}", agent + 1);
                 self.judge.tell(self.now_us, &text);
             }
-            AgentMessage::LeaseRequest { .. } | AgentMessage::Capacity(_) | AgentMessage::Setup(_) => {}
+            AgentMessage::LeaseRequest { .. }
+            | AgentMessage::Capacity(_)
+            | AgentMessage::Setup(_)
+            | AgentMessage::Facts(_) => {}
         }
         self.coordinator_takes(self.agents[agent].federation, Input::Agent(SessionId(session), message));
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use protocol::ids::NodeName;
-use protocol::kubernetes::{ForeignPod, LabelSet, NodeFacts, ObjectFacts, ObjectKey, ObjectKind, ObjectUse};
+use protocol::kubernetes::{FactChange, ForeignPod, LabelSet, NodeFacts, ObjectFacts, ObjectKey, ObjectKind, ObjectUse};
 
 /// The scheduling facts of one cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -37,6 +37,24 @@ impl ClusterFacts {
     /// Returns the foreign pods that have an anti-affinity, with their nodes.
     pub fn repelling(&self) -> impl Iterator<Item = (&Arc<ForeignPod>, &OrdSet<NodeName>)> {
         self.repelling.iter()
+    }
+
+    /// Applies a change. Returns false, and keeps sharing all memory with its copies, if it makes no difference.
+    pub fn apply(&mut self, change: FactChange) -> bool {
+        match change {
+            FactChange::Node(name, facts) if self.nodes.get(&name) == facts.as_ref() => return false,
+            FactChange::Node(name, Some(facts)) => self.set_node(name, facts),
+            FactChange::Node(name, None) => self.remove_node(&name),
+            FactChange::Object(key, facts) if self.objects.get(&key) == facts.as_ref() => return false,
+            FactChange::Object(key, Some(facts)) => drop(self.objects.insert(key, facts)),
+            FactChange::Object(key, None) => drop(self.objects.remove(&key)),
+            FactChange::Namespace(name, labels) if self.namespaces.get(&name) == labels.as_ref() => return false,
+            FactChange::Namespace(name, Some(labels)) => drop(self.namespaces.insert(name, labels)),
+            FactChange::Namespace(name, None) => drop(self.namespaces.remove(&name)),
+            FactChange::UnknownKinds(kinds) if self.unknown_kinds == kinds => return false,
+            FactChange::UnknownKinds(kinds) => self.unknown_kinds = kinds,
+        }
+        true
     }
 
     /// Adds or replaces the facts of a node.

@@ -9,6 +9,7 @@ use protocol::ids::MonotonicMs;
 
 use super::Stream;
 use super::columns::CapacityTable;
+use super::facts::FactsIntake;
 use super::freshness::Freshness;
 
 /// The reason why a frame was rejected. It had no effect.
@@ -34,19 +35,32 @@ pub enum IntakeError {
     },
 }
 
-fn malformed(reason: impl Into<String>) -> IntakeError {
+pub(super) fn malformed(reason: impl Into<String>) -> IntakeError {
     IntakeError::Malformed { reason: reason.into() }
 }
 
 impl Stream {
     pub fn new(session: u64) -> Self {
-        Self { session, open: true, sequence: None, table: None, freshness: Freshness::default() }
+        Self {
+            session,
+            open: true,
+            sequence: None,
+            table: None,
+            facts: None,
+            incoming_facts: FactsIntake::default(),
+            freshness: Freshness::default(),
+        }
     }
 
-    pub fn intake(&mut self, session: u64, frame: CapacityFrame, now: MonotonicMs) -> Result<(), IntakeError> {
+    pub fn check_session(&self, session: u64) -> Result<(), IntakeError> {
         if session < self.session || (session == self.session && !self.open) {
             return Err(IntakeError::SessionClosed { session, current: self.session });
         }
+        Ok(())
+    }
+
+    pub fn intake(&mut self, session: u64, frame: CapacityFrame, now: MonotonicMs) -> Result<(), IntakeError> {
+        self.check_session(session)?;
         let known = if session == self.session { self.sequence } else { None };
         match frame {
             CapacityFrame::Snapshot(snapshot) => {
@@ -58,6 +72,7 @@ impl Stream {
                     )));
                 }
                 check_columns(&snapshot.columns)?;
+                self.facts = self.incoming_facts.for_snapshot(session)?;
                 self.take_snapshot(session, snapshot);
             }
             CapacityFrame::Delta(delta) => {

@@ -2,6 +2,7 @@
 //! not part of the log. Each replica has its own copy, which the planner and the API read.
 
 mod columns;
+mod facts;
 mod freshness;
 mod intake;
 mod query;
@@ -9,12 +10,16 @@ mod query;
 pub(crate) mod tests;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use engine::capacity::{Capacity, ClusterCapacity, Nodes};
+use engine::facts::ClusterFacts;
 use protocol::capacity::CapacityFrame;
 use protocol::ids::{ClusterName, MonotonicMs};
+use protocol::kubernetes::FactsFrame;
 
 use columns::CapacityTable;
+use facts::FactsIntake;
 use freshness::Freshness;
 pub use intake::IntakeError;
 
@@ -30,6 +35,9 @@ struct Stream {
     /// The capacity. It outlives its session: it ages, but is shown until a new snapshot replaces
     /// it.
     table: Option<CapacityTable>,
+    /// The scheduling facts of the table's session.
+    facts: Option<Arc<ClusterFacts>>,
+    incoming_facts: FactsIntake,
     freshness: Freshness,
 }
 
@@ -56,6 +64,11 @@ impl Fleet {
             None => self.streams.entry(cluster.clone()).or_insert_with(|| Stream::new(session)),
         };
         stream.intake(session, frame, now)
+    }
+
+    /// Takes in scheduling facts from a session. After an error, all its frames are rejected.
+    pub fn intake_facts(&mut self, cluster: &ClusterName, session: u64, frame: FactsFrame) -> Result<(), IntakeError> {
+        self.streams.entry(cluster.clone()).or_insert_with(|| Stream::new(session)).intake_facts(session, frame)
     }
 
     /// Handles the end of a session. Its capacity ages until the snapshot of a new session replaces
@@ -91,6 +104,7 @@ impl Fleet {
                 }),
             };
             table.refresh(&mut view.nodes);
+            view.nodes.facts.clone_from(&stream.facts);
             view.sequence = table.sequence;
             view.watermark = table.watermark;
             view.age_ms = stream.freshness.age_ms(now);

@@ -477,20 +477,28 @@ impl Replica {
                 SessionAction::Propose(command) => self.propose_in_batch(now, command),
                 SessionAction::Confirm(token) => self.confirm_lease(now, token),
                 SessionAction::Capacity(cluster, session, frame) => {
-                    match self.fleet.intake(&cluster, session.0, frame, now.mono) {
-                        Ok(()) => self.planner.capacity_changed(),
-                        Err(IntakeError::SnapshotWanted) => {
-                            self.outputs.push(Output::Agent(session, CoordinatorMessage::SnapshotWanted));
-                        }
-                        Err(refused) => {
-                            let reason = format!("capacity of cluster {cluster} rejected: {refused}");
-                            self.outputs
-                                .push(Output::Agent(session, CoordinatorMessage::Refused { reason: reason.clone() }));
-                            self.outputs.push(Output::CloseAgent(session, reason));
-                        }
-                    }
+                    let outcome = self.fleet.intake(&cluster, session.0, frame, now.mono);
+                    self.after_intake(&cluster, session, outcome);
+                }
+                SessionAction::Facts(cluster, session, frame) => {
+                    let outcome = self.fleet.intake_facts(&cluster, session.0, frame);
+                    self.after_intake(&cluster, session, outcome);
                 }
                 SessionAction::ForgetCapacity(cluster, session) => self.fleet.forget_session(&cluster, session.0),
+            }
+        }
+    }
+
+    fn after_intake(&mut self, cluster: &ClusterName, session: SessionId, outcome: Result<(), IntakeError>) {
+        match outcome {
+            Ok(()) => self.planner.capacity_changed(),
+            Err(IntakeError::SnapshotWanted) => {
+                self.outputs.push(Output::Agent(session, CoordinatorMessage::SnapshotWanted));
+            }
+            Err(refused) => {
+                let reason = format!("capacity of cluster {cluster} rejected: {refused}");
+                self.outputs.push(Output::Agent(session, CoordinatorMessage::Refused { reason: reason.clone() }));
+                self.outputs.push(Output::CloseAgent(session, reason));
             }
         }
     }

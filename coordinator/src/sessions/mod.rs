@@ -22,6 +22,7 @@ use engine::state::State;
 use protocol::capacity::CapacityFrame;
 use protocol::control::{AgentMessage, AgentSetup, AttemptReport, ClusterInfo, CoordinatorMessage};
 use protocol::ids::{ClusterName, CommandNumber, Incarnation, MonotonicMs, ReplicaId, Term};
+use protocol::kubernetes::FactsFrame;
 use protocol::workload::Features;
 
 use fences::Fences;
@@ -49,6 +50,8 @@ pub enum SessionAction {
     Confirm(u64),
     /// Take in a capacity frame.
     Capacity(ClusterName, SessionId, CapacityFrame),
+    /// Take in scheduling facts.
+    Facts(ClusterName, SessionId, FactsFrame),
     /// Let the capacity from this session age: there will be no more updates.
     ForgetCapacity(ClusterName, SessionId),
 }
@@ -254,6 +257,7 @@ impl Sessions {
                 vec![]
             }
             AgentMessage::Capacity(frame) => vec![SessionAction::Capacity(session.cluster.clone(), id, frame)],
+            AgentMessage::Facts(frame) => vec![SessionAction::Facts(session.cluster.clone(), id, frame)],
         }
     }
 

@@ -33,7 +33,7 @@ mod guards;
 mod incidents;
 mod jobs;
 mod kinds;
-mod labels;
+pub(crate) mod labels;
 mod launch_cache;
 mod log_files;
 mod logs;

@@ -51,7 +51,7 @@ pub(super) fn of_pod(pod: &PodObject) -> Result<Takes, BadAmount> {
     }
     let mut starting = vec![];
     for container in spec.init_containers.iter().flatten() {
-        let stays = container.restart_policy.as_deref() == Some("Always");
+        let stays = container.is_sidecar();
         starting.push((of_container(container, init_statuses, "initContainers", is_infeasible)?, stays));
     }
     let mut all = Takes::together(running, starting);

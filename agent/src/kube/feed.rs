@@ -1,22 +1,24 @@
 //! Collects what is known of nodes, pods, ResourceSlices and ResourceClaims, and tells the cluster
-//! role several times a second what has changed and how old the information is.
+//! role several times a second what has changed and how old the information is. It publishes the
+//! scheduling facts at the same pace.
 
 use std::time::Duration;
 
 use kube::Client;
-use protocol::kubernetes::Toleration;
+use protocol::kubernetes::{Interner, Toleration};
 use protocol::sku::ModelRule;
 use tokio::sync::mpsc::error::SendError;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
-use super::dra::{ClaimObject, SliceObject, follow_devices};
-use super::follow::{UpdateOf, WatchUpdate, follow, follow_with};
+use super::dra::{ClaimUpdate, SliceUpdate, follow_devices};
+use super::facts::{Facts, FactsStore, NodeRow, Ownership, PodRow, Update, Watches};
+use super::follow::{WatchUpdate, follow_with};
 use super::objects::{NodeObject, PodObject};
 use super::store::Store;
-use super::summary::{NODES, PODS, node};
-use crate::cluster::{KUBERNETES_SILENT_AFTER_MS, KubernetesInput};
+use super::summary::{NODES, PODS, PodSummary, node, pod};
+use crate::cluster::{ClusterNode, KUBERNETES_SILENT_AFTER_MS, KubernetesInput};
 
 /// How long changes are collected: a node that gets a hundred pods changes once.
 const COLLECT: Duration = Duration::from_millis(75);
@@ -24,6 +26,23 @@ const COLLECT: Duration = Duration::from_millis(75);
 const REPORT_AGE: Duration = Duration::from_secs(1);
 /// Updates that may wait in each channel. Reading from the API server pauses while it is full.
 const QUEUED_UPDATES: usize = 1024;
+/// How long the first capacity waits for the kinds that only facts need. They count as unknown afterwards.
+const WAIT_FOR_FACTS: Duration = Duration::from_secs(15);
+
+/// The updates of nodes and pods, with a summary for capacity and one for scheduling facts.
+type NodeUpdate = WatchUpdate<(Option<Result<ClusterNode, String>>, Option<NodeRow>)>;
+type PodUpdate = WatchUpdate<(Option<PodSummary>, Option<PodRow>)>;
+
+/// The settings that decide how objects are read.
+#[derive(Debug, Default)]
+pub struct FeedSettings {
+    /// The tolerations that the agent gives to all pods.
+    pub tolerations: Vec<Toleration>,
+    /// The fleet's own rules for GPU models.
+    pub rules: Vec<ModelRule>,
+    /// Whose pods are not foreign.
+    pub ownership: Ownership,
+}
 
 /// Follows the cluster's nodes and pods, and its ResourceSlices and ResourceClaims where it has
 /// them, until it is stopped or `inbox` is closed. Sends nothing to `inbox` before `enabled` is
@@ -47,17 +66,60 @@ pub async fn run_with_rules(
     enabled: watch::Receiver<bool>,
     stop: CancellationToken,
 ) {
+    let settings = FeedSettings { tolerations, rules, ownership: Ownership::default() };
+    run_with_facts(client, settings, inbox, watch::Sender::default(), enabled, stop).await;
+}
+
+/// Does the same as [`run`], and publishes the scheduling facts. Those of a node precede the node in `inbox`.
+pub async fn run_with_facts(
+    client: Client,
+    settings: FeedSettings,
+    inbox: mpsc::Sender<KubernetesInput>,
+    published: watch::Sender<Facts>,
+    enabled: watch::Receiver<bool>,
+    stop: CancellationToken,
+) {
+    let FeedSettings { tolerations, rules, ownership } = settings;
     let (node_updates, nodes) = mpsc::channel(QUEUED_UPDATES);
     let (pod_updates, pods) = mpsc::channel(QUEUED_UPDATES);
     let (slice_updates, slices) = mpsc::channel(QUEUED_UPDATES);
     let (claim_updates, claims) = mpsc::channel(QUEUED_UPDATES);
-    let (store, freshness, last_error) = (Store::tolerating(tolerations), Freshness::default(), String::new());
-    let feed = Feed { nodes, pods, slices, claims, inbox, enabled, store, freshness, last_error, reported_lost: false };
+    let (updates, other_kinds) = mpsc::channel(QUEUED_UPDATES);
+    let watches = Watches { client: client.clone(), updates };
+    let feed = Feed {
+        nodes,
+        pods,
+        slices,
+        claims,
+        other_kinds,
+        inbox,
+        published,
+        enabled,
+        store: Store::tolerating(tolerations.clone()),
+        facts: FactsStore::default(),
+        freshness: Freshness::default(),
+        listed_at: None,
+        last_error: String::new(),
+        reported_lost: false,
+        reported_pending: false,
+    };
+    // Objects are interned page by page, so that a list never holds all their labels.
+    let mut node_interner = Interner::default();
+    let read_node = |object: NodeObject| {
+        Some((Some(node(&object, &rules)), Some(NodeRow::read(object, &tolerations, &mut node_interner))))
+    };
+    let mut pod_interner = Interner::default();
+    let read_pod = |object: PodObject| {
+        let summary = pod(&object)?;
+        let row = PodRow::read(object, summary.node.clone(), &ownership, &mut pod_interner);
+        Some((Some(summary), Some(row)))
+    };
     tokio::select! {
         biased;
-        () = follow_with(client.clone(), NODES, node_updates, |object| Some(node(&object, &rules))) => {}
-        () = follow(client.clone(), PODS, pod_updates) => {}
-        () = follow_devices(client, slice_updates, claim_updates) => {}
+        () = follow_with(client.clone(), NODES, node_updates, read_node) => {}
+        () = follow_with(client.clone(), PODS, pod_updates, read_pod) => {}
+        () = Box::pin(follow_devices(client, slice_updates, claim_updates, &watches, &ownership)) => {}
+        () = watches.follow_common() => {}
         () = feed.run() => {}
         () = stop.cancelled() => {}
     }
@@ -112,17 +174,24 @@ impl Freshness {
 }
 
 struct Feed {
-    nodes: mpsc::Receiver<UpdateOf<NodeObject>>,
-    pods: mpsc::Receiver<UpdateOf<PodObject>>,
-    slices: mpsc::Receiver<UpdateOf<SliceObject>>,
-    claims: mpsc::Receiver<UpdateOf<ClaimObject>>,
+    nodes: mpsc::Receiver<NodeUpdate>,
+    pods: mpsc::Receiver<PodUpdate>,
+    slices: mpsc::Receiver<SliceUpdate>,
+    claims: mpsc::Receiver<ClaimUpdate>,
+    other_kinds: mpsc::Receiver<Update>,
     inbox: mpsc::Sender<KubernetesInput>,
+    published: watch::Sender<Facts>,
     enabled: watch::Receiver<bool>,
     store: Store,
+    facts: FactsStore,
     freshness: Freshness,
+    /// When the kinds that capacity needs were first complete.
+    listed_at: Option<Instant>,
     last_error: String,
     /// True while the log's last word is that the API server can't be followed.
     reported_lost: bool,
+    /// True once the log says that capacity no longer waits for the other kinds.
+    reported_pending: bool,
 }
 
 impl Feed {
@@ -131,7 +200,9 @@ impl Feed {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut age_reported_at: Option<Instant> = None;
         loop {
-            let (store, fresh) = (&mut self.store, &mut self.freshness);
+            let store = &mut self.store;
+            let facts = &mut self.facts;
+            let freshness = &mut self.freshness;
             let observed = tokio::select! {
                 // Also while there are more updates than can be taken in.
                 biased;
@@ -141,10 +212,30 @@ impl Feed {
                     }
                     Ok(())
                 }
-                Some(update) = self.nodes.recv() => fresh.nodes.observe(update).map(|update| store.nodes(update)),
-                Some(update) = self.pods.recv() => fresh.pods.observe(update).map(|update| store.pods(update)),
-                Some(update) = self.slices.recv() => fresh.slices.observe(update).map(|update| store.slices(update)),
-                Some(update) = self.claims.recv() => fresh.claims.observe(update).map(|update| store.claims(update)),
+                Some(update) = self.nodes.recv() => freshness.nodes.observe(update).map(|update| {
+                    let (summaries, rows) = update.split();
+                    store.nodes(summaries);
+                    facts.apply(Update::Nodes(rows.into()));
+                }),
+                Some(update) = self.pods.recv() => freshness.pods.observe(update).map(|update| {
+                    let (summaries, rows) = update.split();
+                    store.pods(summaries);
+                    facts.apply(Update::Pods(rows.into()));
+                }),
+                Some(update) = self.slices.recv() => freshness.slices.observe(update).map(|update| {
+                    let (summaries, rows) = update.split();
+                    store.slices(summaries);
+                    facts.apply(Update::DeviceSlices(rows.into()));
+                }),
+                Some(update) = self.claims.recv() => freshness.claims.observe(update).map(|update| {
+                    let (summaries, rows) = update.split();
+                    store.claims(summaries);
+                    facts.apply(Update::DeviceClaims(rows.into()));
+                }),
+                Some(update) = self.other_kinds.recv() => {
+                    facts.apply(update);
+                    Ok(())
+                }
             };
             if let Err(error) = observed {
                 self.last_error = error;
@@ -158,6 +249,13 @@ impl Feed {
             tracing::error!("{warning}");
         }
         self.log_connection();
+        if self.waits_for_lists() {
+            return Ok(());
+        }
+        // A standby keeps its facts current too, for a fast takeover.
+        if let Some(facts) = self.facts.refresh() {
+            self.published.send_replace(facts);
+        }
         if !*self.enabled.borrow() {
             return Ok(());
         }
@@ -173,6 +271,20 @@ impl Feed {
             self.inbox.send(KubernetesInput::Current { age_ms }).await?;
         }
         Ok(())
+    }
+
+    fn waits_for_lists(&mut self) -> bool {
+        if self.freshness.age().is_none() {
+            return true;
+        }
+        if !self.facts.is_pending() {
+            return false;
+        }
+        let is_overdue = self.listed_at.get_or_insert_with(Instant::now).elapsed() >= WAIT_FOR_FACTS;
+        if is_overdue && !std::mem::replace(&mut self.reported_pending, true) {
+            tracing::error!("volumes, classes or namespaces can't be listed yet: placements ignore them meanwhile");
+        }
+        !is_overdue
     }
 
     /// Logs when the API server is lost and when it is back.

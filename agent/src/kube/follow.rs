@@ -100,18 +100,53 @@ impl<Summary, Key> WatchUpdate<Summary, Key> {
     }
 }
 
-/// The end of the loop: nobody receives updates any more, or the server doesn't have this kind.
-struct Ended;
+impl<A, B> WatchUpdate<(Option<A>, Option<B>)> {
+    /// Splits the update of a watch with two readers. Without its summary, an object is deleted for that reader.
+    pub fn split(self) -> (WatchUpdate<A>, WatchUpdate<B>) {
+        fn single<S>(key: Box<str>, summary: Option<S>) -> WatchUpdate<S> {
+            match summary {
+                Some(summary) => WatchUpdate::Applied(key, summary),
+                None => WatchUpdate::Deleted(key),
+            }
+        }
+        match self {
+            Self::Listed(all) => {
+                let mut firsts = vec![];
+                let mut seconds = vec![];
+                for (key, (first, second)) in all {
+                    firsts.extend(first.map(|first| (key.clone(), first)));
+                    seconds.extend(second.map(|second| (key, second)));
+                }
+                (WatchUpdate::Listed(firsts), WatchUpdate::Listed(seconds))
+            }
+            Self::Applied(key, (first, second)) => (single(key.clone(), first), single(key, second)),
+            Self::Deleted(key) => (WatchUpdate::Deleted(key.clone()), WatchUpdate::Deleted(key)),
+            Self::Current => (WatchUpdate::Current, WatchUpdate::Current),
+            Self::Failed(error) => (WatchUpdate::Failed(error.clone()), WatchUpdate::Failed(error)),
+            Self::NotServed => (WatchUpdate::NotServed, WatchUpdate::NotServed),
+        }
+    }
+}
+
+/// The reason why the loop ended.
+pub(super) enum Ended {
+    /// Nobody receives updates any more.
+    Unwanted,
+    /// The server doesn't have this kind.
+    NotServed,
+    /// The agent may not list or watch it.
+    Forbidden,
+}
 
 /// The reason why a list or a watch stopped.
 enum Stop {
-    Ended,
+    Ended(Ended),
     Failed(Failure),
 }
 
 impl From<Ended> for Stop {
-    fn from(_: Ended) -> Self {
-        Stop::Ended
+    fn from(ended: Ended) -> Self {
+        Stop::Ended(ended)
     }
 }
 
@@ -128,27 +163,51 @@ pub(crate) async fn follow<T: Followed>(client: Client, selection: Selection<T>,
 }
 
 /// Follows objects like [`follow`], with another function for their summaries.
-pub(crate) async fn follow_with<T: Followed>(
+pub(crate) async fn follow_with<T: Followed, S>(
     client: Client,
     selection: Selection<T>,
-    updates: Sender<UpdateOf<T>>,
-    summary: impl Fn(T) -> Option<T::Summary>,
+    updates: Sender<WatchUpdate<S, T::Key>>,
+    summary: impl FnMut(T) -> Option<S>,
 ) {
-    let mut follower = Follower { client, selection, updates, summary, backoff: Backoff::new(), version: None };
-    while follower.list_or_watch().await.is_ok() {}
+    Follower::new(client, selection, updates, summary).run().await;
 }
 
-struct Follower<T: Followed, F> {
+/// Follows objects like [`follow_with`], but also ends if the agent lacks the rights.
+pub(super) async fn follow_while_permitted<T: Followed, S>(
     client: Client,
     selection: Selection<T>,
-    updates: Sender<UpdateOf<T>>,
+    updates: Sender<WatchUpdate<S, T::Key>>,
+    summary: impl FnMut(T) -> Option<S>,
+) -> Ended {
+    let mut follower = Follower::new(client, selection, updates, summary);
+    follower.ends_if_forbidden = true;
+    follower.run().await
+}
+
+struct Follower<T: Followed, S, F> {
+    client: Client,
+    selection: Selection<T>,
+    ends_if_forbidden: bool,
+    updates: Sender<WatchUpdate<S, T::Key>>,
     summary: F,
     backoff: Backoff,
     /// The version up to which everything is known.
     version: Option<String>,
 }
 
-impl<T: Followed, F: Fn(T) -> Option<T::Summary>> Follower<T, F> {
+impl<T: Followed, S, F: FnMut(T) -> Option<S>> Follower<T, S, F> {
+    fn new(client: Client, selection: Selection<T>, updates: Sender<WatchUpdate<S, T::Key>>, summary: F) -> Self {
+        Self { client, selection, ends_if_forbidden: false, updates, summary, backoff: Backoff::new(), version: None }
+    }
+
+    async fn run(&mut self) -> Ended {
+        loop {
+            if let Err(ended) = self.list_or_watch().await {
+                return ended;
+            }
+        }
+    }
+
     async fn list_or_watch(&mut self) -> Result<(), Ended> {
         let outcome = match self.version.clone() {
             None => self.list().await,
@@ -156,8 +215,9 @@ impl<T: Followed, F: Fn(T) -> Option<T::Summary>> Follower<T, F> {
         };
         match outcome {
             Ok(()) => Ok(()),
-            Err(Stop::Ended) => Err(Ended),
-            Err(Stop::Failed(Failure::Refused { code: 404, .. })) if self.selection.optional => Err(Ended),
+            Err(Stop::Ended(ended)) => Err(ended),
+            Err(Stop::Failed(Failure::Refused { code: 404, .. })) if self.selection.optional => Err(Ended::NotServed),
+            Err(Stop::Failed(Failure::Refused { code: 403, .. })) if self.ends_if_forbidden => Err(Ended::Forbidden),
             Err(Stop::Failed(failure)) => {
                 if matches!(failure, Failure::Gone) {
                     self.version = None;
@@ -234,7 +294,7 @@ impl<T: Followed, F: Fn(T) -> Option<T::Summary>> Follower<T, F> {
         Ok(())
     }
 
-    fn update(&mut self, event: WatchEvent<T>) -> UpdateOf<T> {
+    fn update(&mut self, event: WatchEvent<T>) -> WatchUpdate<S, T::Key> {
         let version = match &event {
             WatchEvent::Applied(object) | WatchEvent::Deleted(object) => object.resource_version().map(str::to_owned),
             WatchEvent::Bookmark(version) => Some(version.clone()),
@@ -252,8 +312,8 @@ impl<T: Followed, F: Fn(T) -> Option<T::Summary>> Follower<T, F> {
         }
     }
 
-    async fn send(&self, update: UpdateOf<T>) -> Result<(), Ended> {
-        self.updates.send(update).await.map_err(|_| Ended)
+    async fn send(&self, update: WatchUpdate<S, T::Key>) -> Result<(), Ended> {
+        self.updates.send(update).await.map_err(|_| Ended::Unwanted)
     }
 }
 

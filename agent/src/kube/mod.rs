@@ -4,6 +4,7 @@
 //! - [`summary`] has the part of each object that is kept, [`dra`] the devices that are allocated
 //!   by claims, and [`store`] adds up by node. [`feed`] passes changes on to the cluster role, as
 //!   [`KubernetesInput`](crate::cluster::KubernetesInput).
+//! - [`facts`] derives the other inputs of the scheduler's filters, which go straight to the coordinators.
 //! - [`leadership`] elects the replica of the agent that acts, and [`review`] checks the tokens of
 //!   nodes. [`certificate`] keeps the agent's own.
 //! - [`node_health`] tells the runtime whether pods can go on, and [`notice`] recognises spot notices.
@@ -14,6 +15,7 @@ mod backoff;
 pub mod certificate;
 mod client;
 mod dra;
+mod facts;
 pub mod federation;
 mod feed;
 mod follow;
@@ -37,7 +39,8 @@ pub(crate) use backoff::Backoff;
 pub(crate) use client::with_causes;
 pub use client::{Access, ClientError, connect, connect_behind};
 pub(crate) use dra::{DRIVER, NodeSlices, any_slice, read_node, slices_of};
-pub use feed::{run, run_with_rules};
+pub use facts::{Facts, Ownership};
+pub use feed::{FeedSettings, run, run_with_facts, run_with_rules};
 pub(crate) use follow::{Encoding, Followed, Selection, WatchEvent, WatchUpdate, follow};
 pub(crate) use http::Failure;
 pub(crate) use node_health::{NODE_HEALTH, NodeHealth, WatchedNode};

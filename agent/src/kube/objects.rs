@@ -1,16 +1,19 @@
-//! The fields of the API server's objects that the capacity table needs. Everything else is skipped
+//! The fields of the API server's objects that capacity and facts need. Everything else is skipped
 //! while it is read, so a page of large pods needs no more memory than its text.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
 
+use protocol::ids::AttemptId;
 use protocol::kubernetes::is_extended;
 use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::Value;
 
+use super::facts::{Affinity, PodClaim, PodVolume, Port};
 use super::offer::is_gpu;
+use crate::runtime::kubernetes::labels::attempt_of;
 
 /// A page of a list.
 #[derive(Debug, Deserialize)]
@@ -57,25 +60,35 @@ pub(super) struct RefusalDetails {
 
 /// The metadata of an object.
 #[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default, bound = "L: Default + Deserialize<'de>")]
-pub(super) struct Metadata<L = Labels> {
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Metadata {
     pub name: Option<String>,
     pub namespace: Option<String>,
     pub uid: Option<String>,
     pub resource_version: Option<String>,
-    pub deletion_timestamp: Option<String>,
-    pub labels: Option<L>,
+    pub labels: Option<BTreeMap<String, String>>,
+    pub deletion_timestamp: Option<IgnoredAny>,
+    pub owner_references: Option<Vec<OwnerReference>>,
 }
 
-/// The labels of a pod that matter.
+impl Metadata {
+    /// Returns the value of a label.
+    pub fn label(&self, key: &str) -> Option<&str> {
+        self.labels.as_ref()?.get(key).map(String::as_str)
+    }
+
+    /// Returns the attempt in its labels.
+    pub fn attempt(&self) -> Option<AttemptId> {
+        attempt_of(self.labels.as_ref())
+    }
+}
+
+/// An owner of an object.
 #[derive(Debug, Default, Deserialize)]
-pub(super) struct Labels {
-    /// Its attempt.
-    #[serde(rename = "tidewater.dev/attempt")]
-    pub attempt: Option<String>,
-    /// Its group, if it is a member of the attempt's gang.
-    #[serde(rename = "tidewater.dev/group")]
-    pub group: Option<String>,
+#[serde(default)]
+pub(super) struct OwnerReference {
+    pub kind: String,
+    pub uid: String,
 }
 
 /// All labels of a node: a fleet file's rules may name any of them.
@@ -91,19 +104,23 @@ pub(super) struct Amounts {
     pub gpus: Vec<(Box<str>, Value)>,
     /// The other extended resources.
     pub extended: Vec<(Box<str>, Value)>,
+    /// Huge pages and ephemeral storage.
+    pub in_bytes: Vec<(Box<str>, Value)>,
 }
 
 impl<'de> Deserialize<'de> for Amounts {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
         let mut amounts = Amounts::default();
-        let wanted = |resource: &str| matches!(resource, "cpu" | "memory" | "pods") || is_extended(resource);
+        let is_in_bytes = |name: &str| name == "ephemeral-storage" || name.starts_with("hugepages-");
+        let wanted = |name: &str| matches!(name, "cpu" | "memory" | "pods") || is_extended(name) || is_in_bytes(name);
         for (resource, value) in entries::<_, Value>(d, wanted)? {
             match (&*resource, value) {
                 ("cpu", value) => amounts.cpu = value,
                 ("memory", value) => amounts.memory = value,
                 ("pods", value) => amounts.pods = value,
                 (name, Some(value)) if is_gpu(name) => amounts.gpus.push((resource, value)),
-                (_, Some(value)) => amounts.extended.push((resource, value)),
+                (name, Some(value)) if is_extended(name) => amounts.extended.push((resource, value)),
+                (_, Some(value)) => amounts.in_bytes.push((resource, value)),
                 _ => {}
             }
         }
@@ -170,7 +187,7 @@ impl<W: Fn(&str) -> bool> Visitor<'_> for Key<'_, W> {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct NodeObject {
-    pub(super) metadata: Metadata<NodeLabels>,
+    pub(super) metadata: Metadata,
     pub(super) spec: Option<NodeSpec>,
     pub(super) status: Option<NodeStatus>,
 }
@@ -229,6 +246,9 @@ pub(super) struct PodSpec {
     pub containers: Option<Vec<Container>>,
     pub init_containers: Option<Vec<Container>>,
     pub overhead: Option<Amounts>,
+    pub affinity: Option<Affinity>,
+    pub volumes: Option<Vec<PodVolume>>,
+    pub resource_claims: Option<Vec<PodClaim>>,
     /// The requests of the pod as a whole (Kubernetes 1.34 and later).
     pub resources: Option<Requirements>,
 }
@@ -240,6 +260,14 @@ pub(super) struct Container {
     pub name: String,
     pub resources: Option<Requirements>,
     pub restart_policy: Option<String>,
+    pub ports: Option<Vec<Port>>,
+}
+
+impl Container {
+    /// True for an init container that keeps running.
+    pub fn is_sidecar(&self) -> bool {
+        self.restart_policy.as_deref() == Some("Always")
+    }
 }
 
 /// The resources of a container or a pod.

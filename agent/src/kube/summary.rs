@@ -145,11 +145,9 @@ pub(super) fn node(object: &NodeObject, rules: &[ModelRule]) -> Result<ClusterNo
     let extended = allocatable.iter().flat_map(|amounts| &amounts.extended);
     let reported = object.labels().iter().filter(|(key, _)| REPORTED_LABELS.contains(&key.as_str()));
     let mut conditions = status.iter().flat_map(|status| status.conditions.iter().flatten());
-    // Pods tolerate the taint of GPU nodes, and that of the architecture that the planner chose for them.
-    let is_tolerated = |taint: &Taint| taint.key == GPU || (taint.key == ARCH && taint.effect == "NoSchedule");
     let traits = NodeTraits {
         // Coordinators take a closed node with taints for one that only those close.
-        taints: if closed.is_some() { vec![] } else { taints(object).filter(|taint| !is_tolerated(taint)).collect() },
+        taints: if closed.is_some() { vec![] } else { untolerated_taints(object) },
         labels: reported.map(|(key, value)| (key.clone(), value.clone())).collect(),
         gpu_condition: conditions.find_map(|condition| gpu_condition(&condition.kind, &condition.status)),
         resources: extended.filter_map(|(resource, value)| Some((resource.to_string(), units(value)?))).collect(),
@@ -169,6 +167,17 @@ fn taints(object: &NodeObject) -> impl Iterator<Item = Taint> {
         value: taint.value.clone().unwrap_or_default(),
         effect: taint.effect.clone(),
     })
+}
+
+/// Pods tolerate the taint of GPU nodes, and that of the architecture that the planner chose for them.
+fn untolerated_taints(object: &NodeObject) -> Vec<Taint> {
+    let is_tolerated = |taint: &Taint| taint.key == GPU || (taint.key == ARCH && taint.effect == "NoSchedule");
+    taints(object).filter(|taint| !is_tolerated(taint)).collect()
+}
+
+/// Returns the taints that a node's traits leave out because it takes no pods.
+pub(super) fn closing_taints(object: &NodeObject) -> Vec<Taint> {
+    if closed(object).is_some() { untolerated_taints(object) } else { vec![] }
 }
 
 /// Returns the reason why a node takes no new pods.
@@ -216,7 +225,7 @@ pub(super) fn pod(object: &PodObject) -> Option<PodSummary> {
     }
     let node = object.spec.as_ref()?.node_name.as_deref().filter(|name| !name.is_empty())?;
     let metadata = &object.metadata;
-    let attempt = metadata.labels.as_ref().and_then(|l| l.attempt.as_deref()).and_then(|text| text.parse().ok());
+    let attempt = metadata.attempt();
     let takes = of_pod(object).map_err(|error| {
         let part = |part: &Option<String>| part.clone().unwrap_or_default();
         format!("pod {}/{}: {error}", part(&metadata.namespace), part(&metadata.name)).into()
@@ -228,7 +237,7 @@ pub(super) fn pod(object: &PodObject) -> Option<PodSummary> {
         }
         _ => None,
     };
-    let group = metadata.labels.as_ref().and_then(|l| l.group.as_deref()).and_then(|text| text.parse().ok());
+    let group = metadata.label(protocol::kubernetes::GROUP).and_then(|text| text.parse().ok());
     let member = group.map(|group| MemberPod { group, is_terminating: metadata.deletion_timestamp.is_some() });
     Some(PodSummary { node: NodeName::new(node).ok()?, takes, attempt, member, name })
 }

@@ -13,11 +13,22 @@ rules:
   # The same for devices that are allocated by claims. Kubernetes itself creates and deletes the
   # claim of a pod, from the attempt's template.
   - apiGroups: [resource.k8s.io]
-    resources: [resourceslices, resourceclaims]
+    resources: [resourceslices, resourceclaims, deviceclasses]
     verbs: [list, watch]
   - apiGroups: [resource.k8s.io]
     resources: [resourceclaimtemplates]
-    verbs: [create, delete, get, list]
+    verbs: [create, delete, get, list, watch]
+  # The other inputs of the scheduler's filters: where volumes can be used, what runtime classes add
+  # to pods, and the labels by which pod affinity selects namespaces.
+  - apiGroups: [""]
+    resources: [persistentvolumeclaims, persistentvolumes, namespaces]
+    verbs: [list, watch]
+  - apiGroups: [storage.k8s.io]
+    resources: [storageclasses, csidrivers, csinodes, csistoragecapacities]
+    verbs: [list, watch]
+  - apiGroups: [node.k8s.io]
+    resources: [runtimeclasses]
+    verbs: [list, watch]
   # Attempts in all namespaces. The agent creates pods only as dry runs, and for Spark drivers
   # without a Spark operator. Controllers create all others. `patch` gives a gated pod its node and
   # removes the gate, and a policy forbids anything else.

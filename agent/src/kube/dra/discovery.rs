@@ -10,10 +10,12 @@ use serde::Deserialize;
 use tokio::sync::mpsc::Sender;
 use tokio::time::sleep;
 
-use super::objects::{CLAIMS, SLICES, SliceObject};
+use super::DRIVER;
+use super::objects::{CLAIMS, ClaimObject, SLICES, SliceObject};
 use super::summary::{self, ClaimSummary, SliceSummary};
 use crate::kube::backoff::Backoff;
-use crate::kube::follow::{WatchUpdate, follow};
+use crate::kube::facts::{DeviceClaim, DeviceSlice, Ownership, Watches};
+use crate::kube::follow::{WatchUpdate, follow_with};
 use crate::kube::http::{Failure, json, send};
 use crate::kube::objects::Page;
 
@@ -34,21 +36,30 @@ struct Resource {
     name: String,
 }
 
-/// Follows slices and claims while the cluster has them, until a receiver is dropped. A cluster
+/// The updates of slices and claims, with a summary for capacity and one for scheduling facts.
+pub(in crate::kube) type SliceUpdate = WatchUpdate<(Option<SliceSummary>, Option<DeviceSlice>)>;
+pub(in crate::kube) type ClaimUpdate = WatchUpdate<(Option<ClaimSummary>, Option<DeviceClaim>)>;
+
+/// Follows the kinds of DRA while the cluster has them, until a receiver is dropped. A cluster
 /// without them is only asked for the group from time to time.
 pub(in crate::kube) async fn follow_devices(
     client: Client,
-    slices: Sender<WatchUpdate<SliceSummary>>,
-    claims: Sender<WatchUpdate<ClaimSummary>>,
+    slices: Sender<SliceUpdate>,
+    claims: Sender<ClaimUpdate>,
+    watches: &Watches,
+    ownership: &Ownership,
 ) {
+    let slice = |slice: SliceObject| Some((summary::slice(&slice), Some(DeviceSlice::read(&slice))));
+    let claim = |claim: ClaimObject| Some((summary::claim(&claim), DeviceClaim::read(&claim, ownership)));
     let mut backoff = Backoff::new();
     loop {
         match is_served(&client).await {
             Ok(true) => {
-                // Each ends once the API server lacks its kind.
+                // The first two end once the API server lacks their kind.
                 tokio::select! {
-                    () = follow(client.clone(), SLICES, slices.clone()) => {}
-                    () = follow(client.clone(), CLAIMS, claims.clone()) => {}
+                    () = follow_with(client.clone(), SLICES, slices.clone(), slice) => {}
+                    () = follow_with(client.clone(), CLAIMS, claims.clone(), claim) => {}
+                    () = watches.follow_dra(ownership) => {}
                 }
             }
             Ok(false) => {}
@@ -61,6 +72,7 @@ pub(in crate::kube) async fn follow_devices(
             }
         }
         backoff.reset();
+        watches.report_no_dra().await;
         if slices.send(WatchUpdate::NotServed).await.is_err() || claims.send(WatchUpdate::NotServed).await.is_err() {
             return;
         }
@@ -98,15 +110,14 @@ impl NodeSlices {
     }
 }
 
-/// Returns the request for the slices of a node.
+/// Returns the request for NVIDIA's slices of a node.
 pub(crate) fn slices_of(node: &NodeName) -> Result<http::Request<Vec<u8>>, String> {
-    let driver = SLICES.fields.unwrap_or_default();
-    list(&ListParams::default().fields(&format!("{driver},spec.nodeName={node}")))
+    list(&ListParams::default().fields(&format!("spec.driver={DRIVER},spec.nodeName={node}")))
 }
 
 /// Returns a request for a single slice, which shows whether there are any.
 pub(crate) fn any_slice() -> Result<http::Request<Vec<u8>>, String> {
-    list(&ListParams::default().fields(SLICES.fields.unwrap_or_default()).limit(1))
+    list(&ListParams::default().fields(&format!("spec.driver={DRIVER}")).limit(1))
 }
 
 fn list(params: &ListParams) -> Result<http::Request<Vec<u8>>, String> {

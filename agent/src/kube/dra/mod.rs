@@ -23,7 +23,7 @@ mod offer;
 mod store;
 mod summary;
 
-pub(super) use discovery::follow_devices;
+pub(super) use discovery::{ClaimUpdate, SliceUpdate, follow_devices};
 pub(crate) use discovery::{NodeSlices, any_slice, slices_of};
 pub(super) use objects::{ClaimObject, SliceObject};
 pub(crate) use offer::read_node;
@@ -32,5 +32,5 @@ pub(super) use store::DeviceStore;
 /// NVIDIA's driver, which is also the domain of its devices' attributes.
 pub(crate) const DRIVER: &str = "gpu.nvidia.com";
 /// The driver's device classes: whole GPUs, and MIG slices.
-const GPU_CLASS: &str = "gpu.nvidia.com";
-const SLICE_CLASS: &str = "mig.nvidia.com";
+pub(super) const GPU_CLASS: &str = "gpu.nvidia.com";
+pub(super) const SLICE_CLASS: &str = "mig.nvidia.com";

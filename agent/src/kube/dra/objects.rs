@@ -5,6 +5,7 @@ use std::borrow::Cow;
 
 use serde::Deserialize;
 use serde::de::Deserializer;
+use serde_json::Value;
 
 use super::DRIVER;
 use super::summary::{self, ClaimSummary, SliceSummary};
@@ -56,7 +57,7 @@ pub(in crate::kube) struct Consumption {
     pub counter_set: String,
 }
 
-/// The attributes that matter.
+/// The attributes of a device. Those of NVIDIA's driver have fields.
 #[derive(Debug, Default)]
 pub(in crate::kube) struct Attributes {
     /// `gpu` or `mig`.
@@ -66,12 +67,15 @@ pub(in crate::kube) struct Attributes {
     pub product: Option<String>,
     /// The profile of a MIG slice.
     pub profile: Option<String>,
+    /// All but versions, for the selectors of classes.
+    pub all: Vec<(Box<str>, Value)>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct AttributeValue {
-    string: Option<String>,
+    #[serde(rename = "string", alias = "int", alias = "bool")]
+    value: Option<Value>,
 }
 
 /// Returns an attribute's name without the driver's domain, which is optional.
@@ -82,15 +86,17 @@ fn own_name(name: &str) -> &str {
 impl<'de> Deserialize<'de> for Attributes {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
         let mut attributes = Attributes::default();
-        let wanted = |name: &str| matches!(own_name(name), "type" | "uuid" | "productName" | "profile");
-        for (name, value) in entries::<_, AttributeValue>(d, wanted)? {
-            let text = value.and_then(|value| value.string);
+        for (name, attribute) in entries::<_, AttributeValue>(d, |_| true)? {
+            let Some(value) = attribute.and_then(|attribute| attribute.value) else { continue };
+            let text = value.as_str().map(str::to_owned);
             match own_name(&name) {
                 "type" => attributes.kind = text,
                 "uuid" => attributes.uuid = text,
                 "productName" => attributes.product = text,
-                _ => attributes.profile = text,
+                "profile" => attributes.profile = text,
+                _ => {}
             }
+            attributes.all.push((name, value));
         }
         Ok(attributes)
     }
@@ -101,6 +107,7 @@ impl<'de> Deserialize<'de> for Attributes {
 #[serde(default)]
 pub(in crate::kube) struct ClaimObject {
     pub metadata: Metadata,
+    pub spec: Value,
     pub status: Option<ClaimStatus>,
 }
 
@@ -112,8 +119,9 @@ pub(in crate::kube) struct ClaimStatus {
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
+#[serde(rename_all = "camelCase", default)]
 pub(in crate::kube) struct Allocation {
+    pub node_selector: Value,
     pub devices: AllocatedDevices,
 }
 
@@ -143,11 +151,11 @@ pub(in crate::kube) struct Consumer {
     pub uid: String,
 }
 
-/// The ResourceSlices of NVIDIA's driver.
+/// The ResourceSlices of all drivers.
 pub(in crate::kube) const SLICES: Selection<SliceObject> = Selection {
     name: "resourceslices",
     path: Cow::Borrowed("/apis/resource.k8s.io/v1/resourceslices"),
-    fields: Some("spec.driver=gpu.nvidia.com"),
+    fields: None,
     labels: None,
     optional: true,
     encoding: Encoding::Json,

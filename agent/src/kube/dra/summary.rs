@@ -122,10 +122,9 @@ pub(super) fn claim(object: &ClaimObject) -> Option<ClaimSummary> {
         user.resource == "pods" && user.api_group.as_deref().unwrap_or_default().is_empty()
     };
     let pod = status.reserved_for.iter().flatten().find(is_pod);
-    let attempt = object.metadata.labels.as_ref().and_then(|labels| labels.attempt.as_deref());
     Some(ClaimSummary {
         namespace: object.metadata.namespace.as_deref().unwrap_or_default().into(),
-        attempt: attempt.and_then(|text| text.parse().ok()),
+        attempt: object.metadata.attempt(),
         pod: pod.map(|pod| (pod.uid.as_str().into(), pod.name.as_str().into())),
         devices,
     })

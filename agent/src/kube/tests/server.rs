@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use protocol::ids::NodeName;
+use protocol::kubernetes::ObjectKind;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -12,7 +13,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::super::client::{Access, connect, connect_with};
-use super::super::feed;
+use super::super::{Facts, feed};
 use crate::cluster::{ClusterNode, KubernetesInput, NodePods};
 
 /// How long the client waits for a silent server.
@@ -172,6 +173,7 @@ struct FeedReader {
     inputs: mpsc::Receiver<KubernetesInput>,
     table: BTreeMap<NodeName, (ClusterNode, NodePods)>,
     ages: Vec<u64>,
+    facts: watch::Receiver<Facts>,
     stop: CancellationToken,
 }
 
@@ -182,8 +184,10 @@ impl FeedReader {
         let client = connect_with(&access, READ_TIMEOUT, None).await.unwrap();
         let (send, inputs) = mpsc::channel(4);
         let stop = CancellationToken::new();
-        tokio::spawn(feed::run(client, vec![], send, watch::channel(true).1, stop.clone()));
-        Self { inputs, table: BTreeMap::new(), ages: vec![], stop }
+        let (published, facts) = watch::channel(Facts::default());
+        let settings = feed::FeedSettings::default();
+        tokio::spawn(feed::run_with_facts(client, settings, send, published, watch::channel(true).1, stop.clone()));
+        Self { inputs, table: BTreeMap::new(), ages: vec![], facts, stop }
     }
 
     /// Waits for these nodes, each with its CPUs and how many of them pods take.
@@ -268,6 +272,43 @@ async fn feed_joins_pages_and_resumes_watch() {
     assert_eq!(of_group, [""]);
 }
 
+const VOLUMES: &str = "/api/v1/persistentvolumes";
+const RUNTIME_CLASSES: &str = "/apis/node.k8s.io/v1/runtimeclasses";
+
+fn refusal(status: &'static str) -> Response {
+    Response::Full(status, vec![], String::new())
+}
+
+#[tokio::test]
+async fn forbidden_kind_is_unknown_until_permitted() {
+    let server = Server::default();
+    server.response(NODES, vec![list(10, None, vec![node("a", 3, 1)])]);
+    server.response(VOLUMES, vec![refusal("403 Forbidden")]);
+    // Capacity waits for the second answer. A kind that is not served has no objects.
+    server.response(RUNTIME_CLASSES, vec![refusal("503 Service Unavailable"), refusal("404 Not Found")]);
+    let mut reader = FeedReader::of(&server).await;
+    reader.until(&[("a", 1, 0)]).await;
+    let facts = reader.facts.borrow().clone();
+    assert_eq!(facts.nodes.len(), 1);
+    assert_eq!(facts.unknown_kinds, [ObjectKind::PersistentVolumeClaim, ObjectKind::StorageClass].into());
+    let began = Instant::now();
+    while !reader.facts.borrow().unknown_kinds.is_empty() {
+        assert!(began.elapsed() < Duration::from_secs(90), "it was not tried again");
+        reader.inputs.recv().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn failing_kind_does_not_block_capacity() {
+    let server = Server::default();
+    server.response(NODES, vec![list(10, None, vec![node("a", 3, 1)])]);
+    server.response(RUNTIME_CLASSES, (0..100).map(|_| refusal("500 Internal Server Error")).collect());
+    let mut reader = FeedReader::of(&server).await;
+    let first = tokio::time::timeout(Duration::from_secs(90), reader.inputs.recv()).await.unwrap();
+    assert!(matches!(first, Some(KubernetesInput::Changed { .. })));
+    assert_eq!(reader.facts.borrow().unknown_kinds, [ObjectKind::RuntimeClass].into());
+}
+
 fn slice(name: &str, devices: &[&str]) -> Value {
     let attributes = json!({"type": {"string": "gpu"}, "productName": {"string": "NVIDIA L4"}});
     let devices: Vec<Value> = devices.iter().map(|name| json!({"name": name, "attributes": attributes})).collect();
@@ -300,7 +341,7 @@ async fn dra_objects_are_watched_while_served() {
     let mut reader = FeedReader::of(&server).await;
     let row = |(node, pods): &(ClusterNode, NodePods)| (node.offer.units, pods.others.gpus());
     reader.until_rows(row, vec![(3, 1)]).await;
-    assert!(server.requests(SLICES)[0].1.contains("fieldSelector=spec.driver%3Dgpu.nvidia.com"));
+    assert!(!server.requests(SLICES)[0].1.contains("fieldSelector"), "facts count the devices of all drivers");
     assert!(server.requests(SLICES).iter().any(|(_, target)| target.contains("watch=true")));
     // The feature is switched off.
     let gone = || Response::Full("404 Not Found", vec![], json!({"code": 404}).to_string());

@@ -31,6 +31,8 @@ pub struct PreparedAgent {
     pub(super) events: mpsc::Receiver<RuntimeEvent>,
     /// The updates from Kubernetes. They start when the sender is set to true.
     pub(super) capacity: Option<(mpsc::Receiver<KubernetesInput>, watch::Sender<bool>)>,
+    /// The scheduling facts of Kubernetes.
+    pub(super) facts: Option<watch::Receiver<kube::Facts>>,
     pub(super) leadership: Option<Leadership>,
     /// The server for nodes, and the reviewer of their tokens.
     pub(super) listener: Option<Endpoint>,
@@ -71,13 +73,17 @@ pub async fn prepare(mut config: Config) -> Result<PreparedAgent, StartError> {
         let client = kube::connect_behind(&access, leadership.gate()).await?;
         let (cluster, namespace) = (&config.cluster.name, settings.own_namespace.clone());
         let certificate = CertificateRecord::new(client.clone(), &namespace, cluster, &settings.federation);
-        let tolerations = settings.tolerations.clone();
-        let rules = settings.model_rules.clone();
+        let feed = kube::FeedSettings {
+            tolerations: settings.tolerations.clone(),
+            rules: settings.model_rules.clone(),
+            ownership: kube::Ownership { cluster: cluster.to_string(), federation: settings.federation.clone() },
+        };
+        let (published, facts) = watch::channel(kube::Facts::default());
         let runtime = AnyRuntime::Kubernetes(KubernetesRuntime::new(client.clone(), settings, told));
         let ((said, capacity), (tell, told)) = (mpsc::channel(KUBERNETES_INBOX), watch::channel(false));
         let reviewer = listener.is_some().then(|| Arc::new(Reviewer::new(client.clone(), tokens)));
         tasks.spawn(stop.clone().run_until_cancelled_owned(kube::policies::follow(client.clone(), policies)));
-        tasks.spawn(kube::run_with_rules(client, tolerations, rules, said, told, stop.clone()));
+        tasks.spawn(kube::run_with_facts(client, feed, said, published, told, stop.clone()));
         if let Some(endpoint) = &listener {
             tasks.spawn(nodes::refuse_all(endpoint.clone(), refusing_nodes.clone()));
         }
@@ -87,6 +93,7 @@ pub async fn prepare(mut config: Config) -> Result<PreparedAgent, StartError> {
             runtime,
             events,
             capacity,
+            facts: Some(facts),
             leadership,
             listener,
             reviewer,
@@ -113,6 +120,7 @@ pub async fn prepare(mut config: Config) -> Result<PreparedAgent, StartError> {
         runtime,
         events,
         capacity: None,
+        facts: None,
         leadership: None,
         listener,
         reviewer: None,

@@ -7,11 +7,12 @@ use std::convert::Infallible;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use protocol::codec::{IntegerLists, encode_agent_frame};
+use protocol::codec::IntegerLists;
 use protocol::control::{AgentMessage, AgentSetup, CoordinatorMessage, LogRequest, NO_LOG, NO_WORKER_LOG, Opening};
 use protocol::ids::ReplicaId;
 use protocol::quic::{
-    Address, ConnectFailed, FrameError, column_encoding, read_frame, read_known_frame, replica_server_name,
+    Address, ConnectFailed, FrameError, accepts_facts, column_encoding, read_frame, read_known_frame,
+    replica_server_name, write_agent_frame,
 };
 use quinn::{ClientConfig, Connection, ConnectionError, Endpoint, RecvStream, SendStream, VarInt};
 use tokio::sync::{mpsc, watch};
@@ -19,9 +20,11 @@ use tokio_util::task::TaskTracker;
 
 use super::certificates::Certificates;
 use super::core::CoreEvent;
+use super::outbox::Outbox;
 use super::pages::Pages;
 use super::tokens::TokenIssuers;
 use crate::cluster::Input;
+use crate::kube::Facts;
 use crate::runtime::any::{AnyLog, AnyLogError, AnyRuntime};
 
 /// The maximum number of queued messages per connection.
@@ -53,6 +56,8 @@ pub struct Link {
     pub certificates: Certificates,
     /// Whether the cluster lacks its admission policies.
     pub lacks_policies: watch::Receiver<bool>,
+    /// The scheduling facts of a Kubernetes cluster.
+    pub facts: Option<watch::Receiver<Facts>>,
     /// The tracker of the tasks that serve requests.
     pub tasks: TaskTracker,
 }
@@ -123,6 +128,7 @@ impl Link {
     /// Serves a connection until it ends. Returns the coordinator's reason if it gave one.
     async fn serve(&self, connection: Connection, send: SendStream, receive: RecvStream) -> Option<String> {
         let (queue, waiting) = mpsc::channel(QUEUE);
+        let outbox = Outbox::new(waiting, self.facts.clone().filter(|_| accepts_facts(&connection)));
         // The core ends a connection by dropping its queue.
         let setups = queue.downgrade();
         // Also closes the connection when the agent stops, which ends all logs and pages on it.
@@ -137,7 +143,7 @@ impl Link {
                 Err(Refused(reason)) => return Some(reason),
             },
             never = self.report_setup(setups) => match never {},
-            ended = write(send, waiting, column_encoding(&connection)) => ended,
+            ended = write(send, outbox, column_encoding(&connection)) => ended,
             ended = self.serve_streams(&connection) => ended,
             ended = self.certificates.serve(&connection) => ended,
         };
@@ -228,13 +234,9 @@ impl Drop for CloseOnDrop {
     }
 }
 
-async fn write(mut stream: SendStream, mut waiting: mpsc::Receiver<AgentMessage>, columns: IntegerLists) -> String {
-    while let Some(message) = waiting.recv().await {
-        let frame = match encode_agent_frame(&message, columns) {
-            Ok(frame) => frame,
-            Err(error) => return error.to_string(),
-        };
-        if let Err(error) = stream.write_all(&frame).await {
+async fn write(mut stream: SendStream, mut outbox: Outbox, columns: IntegerLists) -> String {
+    while let Some(message) = outbox.next().await {
+        if let Err(error) = write_agent_frame(&mut stream, &message, columns).await {
             return error.to_string();
         }
     }

@@ -11,6 +11,7 @@ pub mod node;
 mod node_auth;
 mod nodes;
 mod orders;
+mod outbox;
 mod pages;
 #[cfg(test)]
 mod tests;
@@ -198,6 +199,7 @@ async fn start_prepared(
         runtime,
         events: runtime_events,
         capacity,
+        facts,
         reviewer,
         certificate,
         lacks_policies,
@@ -256,6 +258,7 @@ async fn start_prepared(
             issuers: issuers.clone(),
             certificates: certificates.clone(),
             lacks_policies: lacks_policies.clone(),
+            facts: facts.clone(),
             tasks: tasks.clone(),
         };
         let stop = stop.clone();

@@ -4,7 +4,11 @@ use quinn::SendStream;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::mpsc;
 
-use crate::codec::{CodecError, HEADER_BYTES, Limited, append_frame, body_length, decode_body, encode_frame};
+use crate::codec::{
+    CodecError, HEADER_BYTES, IntegerLists, Limited, append_frame, body_length, decode_body, encode_agent_frame,
+    encode_frame,
+};
+use crate::control::AgentMessage;
 
 /// An error while reading or writing a frame. The stream can't be used afterwards.
 #[derive(Debug, thiserror::Error)]
@@ -48,8 +52,20 @@ pub async fn read_known_frame<T: Limited>(
 
 /// Writes a frame.
 pub async fn write_frame<T: Limited>(stream: &mut SendStream, value: &T) -> Result<(), FrameError> {
-    let frame = encode_frame(value)?;
-    stream.write_all(&frame).await.map_err(|e| FrameError::Broken(e.to_string()))
+    write_bytes(stream, &encode_frame(value)?).await
+}
+
+/// Writes an agent's frame, with the columns of capacity in the form that its coordinator has agreed to.
+pub async fn write_agent_frame(
+    stream: &mut SendStream,
+    message: &AgentMessage,
+    columns: IntegerLists,
+) -> Result<(), FrameError> {
+    write_bytes(stream, &encode_agent_frame(message, columns)?).await
+}
+
+async fn write_bytes(stream: &mut SendStream, bytes: &[u8]) -> Result<(), FrameError> {
+    stream.write_all(bytes).await.map_err(|e| FrameError::Broken(e.to_string()))
 }
 
 /// Writes the frames of a queue until it is closed. Frames that wait are written together, for fewer and
@@ -67,7 +83,7 @@ pub async fn write_queued<T: Limited>(
         {
             append_frame(&mut buffer, &next)?;
         }
-        stream.write_all(&buffer).await.map_err(|e| FrameError::Broken(e.to_string()))?;
+        write_bytes(stream, &buffer).await?;
         buffer.clear();
         buffer.shrink_to(2 * BATCH_BYTES);
     }

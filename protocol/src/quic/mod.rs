@@ -19,11 +19,11 @@ pub use crate::relay::relay;
 pub use address::{Address, AddressError};
 pub use connect::ConnectFailed;
 pub use credentials::Credentials;
-pub use frames::{FrameError, read_frame, read_known_frame, write_frame, write_queued};
+pub use frames::{FrameError, read_frame, read_known_frame, write_agent_frame, write_frame, write_queued};
 pub use identity::{
     Holder, IdentityError, RENEW_WITHIN_MS, agent_server_name, chain_of, chain_of_pem, issuer_uri, replica_server_name,
 };
-pub use negotiation::{column_encoding, negotiated_protocol};
+pub use negotiation::{accepts_facts, column_encoding, negotiated_protocol};
 pub use notices::{next_notice, send_notice};
 pub use restart::endpoint_config;
 pub use stream::BytesBothWays;

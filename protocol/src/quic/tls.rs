@@ -21,7 +21,7 @@ use super::Credentials;
 pub const PEER_ALPN: &[u8] = b"tidewater-peer/2";
 /// The protocol between an agent and a coordinator replica.
 pub const AGENT_ALPN: &[u8] = b"tidewater-agent/1";
-/// The same, but the numeric columns of capacity may be packed with bincode. Release 0.2.0 does not know it.
+/// The same with scheduling facts, and columns of capacity that may be packed. Release 0.2.0 does not know it.
 pub const PACKED_AGENT_ALPN: &[u8] = b"tidewater-agent/2";
 /// The protocols that a coordinator serves. It chooses the first one that the client offers too.
 pub const COORDINATOR_ALPNS: &[&[u8]] = &[PEER_ALPN, PACKED_AGENT_ALPN, AGENT_ALPN];

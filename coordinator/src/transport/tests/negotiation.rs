@@ -2,7 +2,7 @@
 
 use protocol::capacity::CapacityFrame;
 use protocol::codec::{IntegerLists, encode_agent_frame, encode_frame};
-use protocol::quic::{agent_config, column_encoding};
+use protocol::quic::{accepts_facts, agent_config, column_encoding};
 
 use super::*;
 
@@ -24,6 +24,7 @@ async fn columns_are_packed_only_if_both_ends_agree() {
         let connecting = server.client.connect_with(offered.unwrap(), address, &replica_server_name(ReplicaId(1)));
         let connection = connecting.unwrap().await.unwrap();
         assert_eq!(column_encoding(&connection), expected);
+        assert_eq!(accepts_facts(&connection), expected == IntegerLists::Packed);
 
         let frame = encode_agent_frame(&message, expected).unwrap();
         assert_eq!(frame == encode_frame(&message).unwrap(), expected == IntegerLists::Plain);

@@ -8,6 +8,7 @@
 mod capacity;
 mod claims;
 mod devices;
+mod facts;
 mod gang;
 mod records;
 mod recount;
@@ -41,6 +42,7 @@ const TESTS: &[(&str, Test)] = &[
     ("records::concurrent_launches_share_one_object", |b| Box::pin(records::on_sheets(b))),
     ("devices::shares_and_slices_use_node_resource_names", |b| Box::pin(devices::shares_and_slices(b))),
     ("claims::dra_devices_are_counted_claimed_and_freed", |b| Box::pin(claims::of_devices(b))),
+    ("facts::facts_follow_scheduled_volumes_and_devices", |b| Box::pin(facts::follow_the_scheduler(b))),
     ("runtime::start_failures_report_reason", |b| Box::pin(runtime::refusals(b))),
     ("runtime_ends::pods_on_lost_nodes_need_exit_confirmation", |b| Box::pin(runtime_ends::ends(b))),
     ("runtime_ends::other_federation_leaves_attempts_alone", |b| Box::pin(runtime_ends::federations(b))),

@@ -4,15 +4,10 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use protocol::ids::{AttemptId, ClusterName, Namespace, WorkloadKey, WorkloadName};
+pub use protocol::kubernetes::{ATTEMPT, GROUP, MANAGED_BY, MANAGER, WORKLOAD};
 
 use crate::kube::federation::{FEDERATION, FederationId};
 
-/// The workload's name.
-pub const WORKLOAD: &str = "tidewater.dev/workload";
-/// The attempt, as [`AttemptId`] is displayed.
-pub const ATTEMPT: &str = "tidewater.dev/attempt";
-/// The group of a pod.
-pub const GROUP: &str = "tidewater.dev/group";
 /// The role of a pod that is not a member of the gang, such as `submitter`.
 pub const ROLE: &str = "tidewater.dev/role";
 /// The cluster's name in Tidewater.
@@ -23,10 +18,6 @@ pub const CAPACITY_GATE: &str = "tidewater.dev/capacity";
 pub const PINNED_NODE: &str = "tidewater.dev/pinned-node";
 /// The annotation with the planned node of a pod that was released to use others too.
 pub const PREFERRED_NODE: &str = "tidewater.dev/preferred-node";
-/// Kubernetes' common label for the tool that manages an object.
-pub const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
-/// The value of [`MANAGED_BY`] for Tidewater's objects.
-pub const MANAGER: &str = "tidewater";
 
 /// Returns a selector for all objects of one attempt.
 pub fn attempt_selector(attempt: AttemptId) -> String {

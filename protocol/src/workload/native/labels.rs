@@ -4,7 +4,9 @@ use std::sync::{Arc, LazyLock};
 
 use super::field::ManifestField;
 use crate::ids::GroupName;
-use crate::kubernetes::{LabelOperator, LabelRequirement, LabelSet, OWN_VALUE, PodRules};
+use crate::kubernetes::{
+    ATTEMPT, GROUP, LabelOperator, LabelRequirement, LabelSet, MANAGED_BY, MANAGER, OWN_VALUE, PodRules, WORKLOAD,
+};
 use crate::workload::{Framework, WorkloadSpec, is_fixed};
 
 /// Stands for the value that the pod itself has, until [`GroupLabels::resolve`] replaces it.
@@ -14,11 +16,6 @@ pub(super) const JOB_NAME: [&str; 2] = ["job-name", "batch.kubernetes.io/job-nam
 /// The labels by which Kubernetes ties pods to one Job.
 pub(super) const JOB_LABELS: [&str; 4] =
     ["controller-uid", "batch.kubernetes.io/controller-uid", JOB_NAME[0], JOB_NAME[1]];
-
-const WORKLOAD: &str = "tidewater.dev/workload";
-const GROUP: &str = "tidewater.dev/group";
-const ATTEMPT: &str = "tidewater.dev/attempt";
-const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 
 /// Labels whose values differ within a group or are chosen in the cluster, and the framework whose pods have them.
 const UNPREDICTABLE: [(&str, Option<Framework>); 10] = [
@@ -143,7 +140,7 @@ impl GroupLabels<'_> {
             (WORKLOAD | ATTEMPT, _) => vec![with(ATTEMPT, OWN_VALUE)],
             (_, Some(name)) if is_of_job && name != OWN_VALUE => vec![with(JOB_LABELS[0], OWN_VALUE)],
             (GROUP, _) => vec![with(GROUP, self.group.as_str())],
-            (MANAGED_BY, _) => vec![with(MANAGED_BY, "tidewater")],
+            (MANAGED_BY, _) => vec![with(MANAGED_BY, MANAGER)],
             _ if is_of_job && self.has_several_jobs => match operator {
                 LabelOperator::In => vec![with(key, OWN_VALUE), with(GROUP, self.group.as_str())],
                 // No selector expresses "another attempt or another group".

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use protocol::ids::NodeName;
-use protocol::kubernetes::{FactChange, ForeignPod, LabelSet, NodeFacts, ObjectFacts, ObjectKey, ObjectKind, ObjectUse};
+use protocol::kubernetes::{
+    FactChange, ForeignPod, LabelSet, NodeFacts, ObjectFacts, ObjectKey, ObjectKind, ObjectUse,
+};
 
 /// The scheduling facts of one cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -18,7 +20,7 @@ pub struct ClusterFacts {
     pub objects: OrdMap<ObjectKey, Arc<ObjectFacts>>,
     /// The labels of the namespaces.
     pub namespaces: OrdMap<String, LabelSet>,
-    /// The kinds that the agent may not read. Their objects are assumed to exist, and to work on all nodes.
+    /// The kinds that the agent may not read.
     pub unknown_kinds: BTreeSet<ObjectKind>,
 }
 

@@ -115,3 +115,15 @@ fn workers_leave_the_head_its_only_node() {
     let head = template("head", 0, json!({"nodeSelector": {HOSTNAME: "a-1"}, "limits": {"cpu": 8}}));
     assert_eq!(world.place("ray", ray_job(head, 1, template("w", 8, json!({"limits": {"cpu": 60}})))), "a-1 a-2");
 }
+
+#[test]
+fn unreadable_kinds_block_only_resource_claims() {
+    let mut world = World::new(&["a-1"]);
+    world.facts().unknown_kinds = [PersistentVolumeClaim, ObjectKind::ResourceClaimTemplate].into();
+    assert_eq!(world.place("volume", job("x", 1, 1, with_claim("data"))), "a-1");
+    world.submit(
+        "claim",
+        job("x", 1, 1, json!({"resourceClaims": [{"name": "c", "resourceClaimTemplateName": "any"}]})),
+    );
+    world.assert_waits("claim", "ResourceClaimTemplate any can't be read by the agent");
+}

@@ -80,6 +80,12 @@ impl Devices {
 
     pub fn class_facts(&self, name: &str, reads: &Reads) -> Option<ObjectFacts> {
         let is_uncounted = !self.is_counted(self.classes.get(name, reads)?, reads);
+        let is_charged = matches!(name, GPU_CLASS | SLICE_CLASS);
+        if !is_charged && self.requests_gpus(&[Request { class: name.to_owned(), count: 1 }], reads) {
+            return Some(unusable(format!(
+                "selects GPUs, which no quota would count: request {GPU_CLASS} or {SLICE_CLASS}"
+            )));
+        }
         Some(ObjectFacts { is_uncounted, ..ObjectFacts::default() })
     }
 

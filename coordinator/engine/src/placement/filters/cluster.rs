@@ -120,10 +120,18 @@ impl<'a> TargetCluster<'a> {
         let facts = self.facts()?;
         let namespace = workload.key.namespace.as_str();
         let rules = gang.iter().filter_map(|need| need.constraints.as_ref()?.rules.as_deref());
-        let objects = rules.flat_map(|rules| &rules.objects);
-        objects.filter(|object| !facts.unknown_kinds.contains(&object.kind)).find_map(|object| {
+        rules.flat_map(|rules| &rules.objects).find_map(|object| {
             let problem = match facts.object(namespace, object) {
                 Some(known) => known.problem.clone()?,
+                None if facts.unknown_kinds.contains(&object.kind) => match object.kind {
+                    ObjectKind::PersistentVolumeClaim | ObjectKind::StorageClass | ObjectKind::RuntimeClass => {
+                        return None;
+                    }
+                    // These could hand out GPUs that no quota counts.
+                    ObjectKind::ResourceClaim | ObjectKind::ResourceClaimTemplate | ObjectKind::DeviceClass => {
+                        "can't be read by the agent: apply deploy/agent/access".to_owned()
+                    }
+                },
                 None if object.kind.is_namespaced() => format!("does not exist in namespace {namespace}"),
                 None => "does not exist".to_owned(),
             };

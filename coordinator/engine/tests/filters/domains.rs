@@ -115,3 +115,10 @@ fn attached_volume_keeps_its_users_on_one_node() {
     world.submit("second", job("x", 1, 4, with_claim("disk")));
     world.assert_waits("second", "PersistentVolumeClaim disk, which only one node can have");
 }
+
+#[test]
+fn hypothetical_node_is_a_host_of_its_own() {
+    let mut world = World::new(&["a-1"]);
+    world.nodes().push(node("added", Some("H100"), resources(64, 512, 8)));
+    assert_eq!(world.place("two", job("gang", 2, 2, apart(term(HOSTNAME, "gang")))), "a-1 added");
+}

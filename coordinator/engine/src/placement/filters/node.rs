@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use protocol::kubernetes::{
-    ATTACHABLE_VOLUMES, CountedResource, LabelRequirement, NODE_NAME, NodeFacts, ObjectUse, PodConstraints,
-    REPORTED_LABELS, first_unmet,
+    ATTACHABLE_VOLUMES, CountedResource, HOSTNAME, LabelRequirement, NODE_NAME, NodeFacts, ObjectUse, PodConstraints,
+    REPORTED_LABELS, ZONE, first_unmet,
 };
 use protocol::resources::Resources;
 
@@ -31,6 +31,9 @@ impl<'n> NodeView<'n> {
         match self.facts {
             _ if key == NODE_NAME => Some(self.node.name.as_str()),
             Some(facts) => facts.labels.get(key).map(String::as_str),
+            // The nodes that a what-if adds have no labels.
+            None if key == HOSTNAME => Some(self.node.name.as_str()),
+            None if key == ZONE && self.node.zone.is_some() => self.node.zone.as_ref().map(|zone| zone.as_str()),
             None => self.node.traits.as_ref()?.labels.get(key).map(String::as_str),
         }
     }
@@ -91,7 +94,7 @@ impl GroupFilters {
         occupancy: &Occupancy,
     ) -> Result<u64, Cause<'_>> {
         let node = self.node(row);
-        if node.facts.is_none() && self.nodes.facts.is_some() {
+        if node.facts.is_none() && node.node.traits.is_some() && self.nodes.facts.is_some() {
             return Err(Cause::Unreported);
         }
         if let Some(requirement) = node.unmet(&self.constraints.selector, &self.constraints.terms) {

@@ -54,6 +54,10 @@ pub fn run_gpu_jobs(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     scene.arm_is_used_on_request()?;
     scene.efa_stays_in_one_zone()?;
     scene.sick_gpus_wait_for_their_repair()?;
+    // Only pods that are not pinned can stray.
+    federation.agent(0)?.terminate()?;
+    federation.agent_arguments.extend(["--pin", "preferred"].map(str::to_owned));
+    federation.start_agent(0)?;
     scene.pods_avoid_nodes_that_only_look_alike()?;
     for name in scene.api.workloads()?.keys() {
         scene.api.cancel(name)?;

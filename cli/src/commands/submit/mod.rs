@@ -25,7 +25,7 @@ use send::OnRejection;
 The commands of a manifest run in its spec.workingDir. The default is the directory of the manifest (for standard input: the current \
 directory), and relative paths start there. It is sent as an absolute path, because the process runtime shares the submitter's files.
 
-A file may have Workloads, Jobs, RayJobs and SparkApplications, separated by ---, and the ConfigMaps and Services that they refer to. Nothing is sent unless all of them are valid.
+A file may have Workloads, Jobs, RayJobs and SparkApplications, separated by ---, and the ConfigMaps, Services and claim templates that they refer to. Nothing is sent unless all of them are valid.
 
 Examples:
   tidewater submit -f train.yaml --wait

@@ -38,8 +38,8 @@ pub use launcher::{Launcher, Rendezvous, RendezvousValue, processes_per_member};
 pub use native::{
     DEFAULT_REQUESTS_ANNOTATION, DefaultRequests, INTERACTIVE_MODE, MAIN_CONTAINER, MAX_NATIVE, MAX_POD_TEMPLATE,
     NativeGang, NativeManifest, POOL_LABEL, PRIORITY_ANNOTATION, PodTemplate, QUEUE_LABEL, VALIDATE_ANNOTATION,
-    field_path, is_native, memory_beside_heap, native_kind, pod_templates, spark_container, visit_claim_templates,
-    visit_config_maps, without_server, workload_of,
+    field_path, is_native, memory_beside_heap, native_kind, pod_templates, priority_class_uses, spark_container,
+    visit_claim_templates, visit_config_maps, without_server, workload_of,
 };
 pub use placement::{PlacementSpec, RegionSpec, Spread, Wanted, ZoneSpec};
 pub use ray_version::RAY_WITH_TOKENS;

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::field::{Findings, ManifestField};
 use super::labels::JOB_LABELS;
-use super::parts::{field_path, pod_templates};
+use super::parts::{field_path, pod_templates, priority_class_uses};
 use super::{pod, ray};
 use crate::kubernetes::{Quantity, Round};
 use crate::resources::{Cpu, Memory};
@@ -62,6 +62,15 @@ impl FromStr for DefaultRequests {
 pub(super) fn complete(object: &mut Value, field: &str, defaults: DefaultRequests, findings: &mut Findings) {
     remove(object, "", &["status"]);
     remove(object, "/metadata", &["managedFields"]);
+    if let Some((class, pointer, name)) = priority_class_uses(object).into_iter().find(|(class, ..)| !class.is_empty())
+    {
+        let warning = format!(
+            "{class} does not order Tidewater's queue, and is replaced where it could evict other jobs: set the \
+             annotation {}",
+            super::PRIORITY_ANNOTATION
+        );
+        ManifestField::root(&Value::Null, &field_path(field, &pointer)).get(name).warn(warning, findings);
+    }
     match object["kind"].as_str() {
         Some("Job") => {
             remove(object, "/spec", &["selector", "manualSelector"]);

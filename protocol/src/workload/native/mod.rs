@@ -40,7 +40,7 @@ use crate::pool::PoolPath;
 use crate::resources::Span;
 
 pub use complete::{DEFAULT_REQUESTS_ANNOTATION, DefaultRequests};
-pub use parts::{field_path, pod_templates, visit_claim_templates, visit_config_maps};
+pub use parts::{field_path, pod_templates, priority_class_uses, visit_claim_templates, visit_config_maps};
 pub use ray::INTERACTIVE_MODE;
 pub(super) use rules::change as change_rules;
 pub use spark::{memory_beside_heap, spark_container};

@@ -18,6 +18,20 @@ pub fn pod_templates(object: &Value) -> Vec<String> {
     all.filter(|pointer| object.pointer(pointer).is_some_and(Value::is_object)).collect()
 }
 
+/// Returns each priority class of a manifest with the JSON pointer of the object that names it, and its field there.
+pub fn priority_class_uses(object: &Value) -> Vec<(String, String, &'static str)> {
+    const FIELD: &str = "priorityClassName";
+    const OF_OPERATORS: [(&str, &str); 4] = [
+        ("/metadata/labels", "ray.io/priority-class-name"),
+        ("/spec/batchSchedulerOptions", FIELD),
+        ("/spec/driver", FIELD),
+        ("/spec/executor", FIELD),
+    ];
+    let of_pods = pod_templates(object).into_iter().map(|template| (format!("{template}/spec"), FIELD));
+    let places = of_pods.chain(OF_OPERATORS.map(|(pointer, field)| (pointer.to_owned(), field)));
+    places.filter_map(|(at, field)| Some((object.pointer(&at)?[field].as_str()?.to_owned(), at, field))).collect()
+}
+
 /// Returns the path of a field for messages, from the path of its object and its JSON pointer there.
 pub fn field_path(object: &str, pointer: &str) -> String {
     pointer.split('/').skip(1).fold(object.to_owned(), |path, step| match step.parse::<usize>() {

@@ -275,7 +275,7 @@ pub struct Resized {
 
 /// The nodes on which the members of a group really are.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
-pub struct GroupNodes {
+pub struct LandedGroup {
     /// The group.
     pub group: GroupName,
     /// Its members, by node.
@@ -300,7 +300,7 @@ pub struct AttemptReport {
     /// found a member on another node than was ordered.
     #[n(5, default, level = 7)]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub landed: Vec<GroupNodes>,
+    pub landed: Vec<LandedGroup>,
 }
 
 /// A message from an agent to a coordinator replica.

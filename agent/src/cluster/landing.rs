@@ -2,7 +2,7 @@
 //! table counts these, so no frame and no launch sees them twice. Nothing has to be recorded for a successor: it
 //! finds the same pods.
 
-use protocol::control::{GroupNodes, GroupPlacement};
+use protocol::control::{GroupPlacement, LandedGroup};
 use protocol::ids::UnixMs;
 use protocol::placement::{beyond, members, on_node};
 
@@ -42,13 +42,13 @@ impl TrackedAttempt {
     }
 
     /// Returns the real nodes for its report.
-    pub(super) fn landed(&self) -> Vec<GroupNodes> {
+    pub(super) fn landed(&self) -> Vec<LandedGroup> {
         let Some(launched) = self.launched.as_ref().filter(|_| self.has_left_plan()) else { return vec![] };
         let placement = launched.placement();
         if placement.iter().map(|group| group.nodes.len()).sum::<usize>() > MAX_REPORTED_NODES {
             return vec![];
         }
-        placement.into_iter().map(|GroupPlacement { group, nodes, .. }| GroupNodes { group, nodes }).collect()
+        placement.into_iter().map(|GroupPlacement { group, nodes, .. }| LandedGroup { group, nodes }).collect()
     }
 }
 

@@ -3,7 +3,7 @@
 use engine::commands::{Command, Growth};
 use engine::level::Level;
 use engine::state::Attempt;
-use protocol::control::{AttemptReport, AttemptState, GroupNodes, GroupPlacement, NodeShare, Resized};
+use protocol::control::{AttemptReport, AttemptState, GroupPlacement, LandedGroup, NodeShare, Resized};
 use protocol::ids::{AttemptNumber, CommandNumber, Term};
 use protocol::placement::{add, beyond};
 
@@ -42,7 +42,7 @@ fn workers_on(world: &OneCluster, nodes: &[(&str, u32)]) -> Vec<GroupPlacement> 
 
 fn landing(world: &OneCluster, nodes: &[(&str, u32)]) -> AttemptReport {
     let groups = [live(world).placement[0].clone()].into_iter().chain(workers_on(world, nodes));
-    let landed = groups.map(|group| GroupNodes { group: group.group, nodes: group.nodes }).collect();
+    let landed = groups.map(|group| LandedGroup { group: group.group, nodes: group.nodes }).collect();
     AttemptReport { landed, ..report("gang", 1, live(world).revision + 1, AttemptState::Running) }
 }
 

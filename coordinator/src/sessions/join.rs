@@ -79,7 +79,7 @@ pub(super) fn shortened(mut reports: Vec<AttemptReport>) -> Vec<AttemptReport> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use protocol::control::{GroupNodes, NodeShare};
+    use protocol::control::{LandedGroup, NodeShare};
     use protocol::ids::{AttemptId, AttemptNumber, Uid, UnixMs};
 
     use super::*;
@@ -93,7 +93,7 @@ mod tests {
             state: AttemptState::Running,
             resized: None,
             at: UnixMs(0),
-            landed: vec![GroupNodes { group: "w".parse().unwrap(), nodes: vec![share; 100] }],
+            landed: vec![LandedGroup { group: "w".parse().unwrap(), nodes: vec![share; 100] }],
         };
         let count = MAX_PROPOSAL_BYTES / 5_000;
         let reports = shortened(vec![report; count]);

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::control::{AttemptReport, GroupNodes, GroupPlacement, NodeShare};
+use protocol::control::{AttemptReport, GroupPlacement, LandedGroup, NodeShare};
 use protocol::ids::{NodeName, UnixMs};
 use protocol::placement::{add, beyond, members};
 
@@ -48,7 +48,7 @@ impl Attempt {
     }
 }
 
-fn on_reported_nodes(group: &GroupPlacement, landed: &[GroupNodes]) -> Option<GroupPlacement> {
+fn on_reported_nodes(group: &GroupPlacement, landed: &[LandedGroup]) -> Option<GroupPlacement> {
     let reported = landed.iter().find(|reported| reported.group == group.group)?;
     Some(GroupPlacement { nodes: reported.nodes.clone(), ..group.clone() })
 }

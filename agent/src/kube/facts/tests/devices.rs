@@ -125,4 +125,8 @@ fn gpus_cannot_escape_quota() {
         assert!(reach(&cluster.set_template(spec)).contains("in the job's file"));
     }
     assert_eq!(cluster.set_template(two_of("nic")).problem, None);
+    cluster.set_class("gpu.nvidia.com", "device.driver == 'gpu.nvidia.com'");
+    for (class, is_usable) in [("large", false), ("others", false), ("nic", true), ("gpu.nvidia.com", true)] {
+        assert_eq!(cluster.object(ObjectKind::DeviceClass, class).unwrap().problem.is_none(), is_usable, "{class}");
+    }
 }

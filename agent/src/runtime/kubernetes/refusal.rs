@@ -13,9 +13,7 @@ use super::failure::names_missing_object;
 use super::observed::AttemptObjects;
 use super::pods::{conditions, group_of, has_gate, is_terminating, name_of, node_of, phase, pinned_node};
 
-/// The most nodes that a failure names.
-const MAX_NODES: usize = 64;
-/// The most bytes of their names. Messages are cut at 1,000 characters, and the scheduler's words come last.
+/// The most bytes of the node names in a failure. Messages are cut at 1,000 characters, and the scheduler's words come last.
 const MAX_NODES_TEXT: usize = 700;
 /// Parts of the scheduler's messages about volumes that are still being provisioned.
 const PROVISIONING: [&str; 2] = ["unbound immediate PersistentVolumeClaims", "waiting for ephemeral volume controller"];
@@ -72,7 +70,7 @@ pub(super) fn refused_pods(objects: &AttemptObjects) -> Vec<RefusedPod<'_>> {
 pub(super) fn failure(first: &RefusedPod<'_>, all: &[RefusedPod<'_>]) -> AttemptState {
     let others: BTreeSet<&str> = all.iter().map(|refused| refused.node).filter(|node| *node != first.node).collect();
     let mut length = 0;
-    let names = [first.node].into_iter().chain(others).take(MAX_NODES).take_while(|node| {
+    let names = [first.node].into_iter().chain(others).take_while(|node| {
         length += node.len() + ", ".len();
         length <= MAX_NODES_TEXT
     });

@@ -89,6 +89,6 @@ fn waits_for_volumes_and_peers_are_no_refusal() {
 #[test]
 fn large_refusal_leaves_room_for_the_reason() {
     let statuses = vec![unschedulable("full"); 100];
-    assert_eq!(refusal_of("n", &statuses).unwrap().split(", ").count(), 64);
+    assert_eq!(refusal_of("n", &statuses).unwrap().split(", ").count(), 32);
     assert!(refusal_of(&"n".repeat(60), &statuses).unwrap().len() < 750);
 }

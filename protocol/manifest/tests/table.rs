@@ -31,6 +31,7 @@ const ACCEPTED: &[(In, &str)] = &[
     (In::Container, "{resources: {limits: {cpu: 2, memory: 4Gi, nvidia.com/gpu: 1}}}"),
     (In::Container, "{resources: {limits: {cpu: 2, memory: 4Gi, google.com/tpu: 4}}}"),
     (In::Pod, "{nodeSelector: {disk: ssd}}"),
+    (In::Pod, "{topologySpreadConstraints: [{topologyKey: rack, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway}]}"),
     (In::Pod, "{priorityClassName: high}"),
     (In::Pod, "{resources: {limits: {cpu: 8}}}"),
     (In::SparkApplication, "{sparkConf: {spark.executor.cores: '16', spark.executor.memory: 100g}}"),

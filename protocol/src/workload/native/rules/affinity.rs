@@ -28,6 +28,19 @@ fn term(field: &ManifestField<'_>, findings: &mut Findings) -> Option<AffinityTe
     })
 }
 
+/// Warns of the first rule that only changes the scheduler's scores. A pinned pod has one node to choose from.
+pub(super) fn warn_of_preferences(affinity: &ManifestField<'_>, spec: &ManifestField<'_>, findings: &mut Findings) {
+    let kinds = ["nodeAffinity", "podAffinity", "podAntiAffinity"];
+    let preferred = kinds.map(|kind| affinity.get(kind).get("preferredDuringSchedulingIgnoredDuringExecution"));
+    let preferred = preferred.into_iter().filter(|field| field.value().is_some_and(|terms| !terms[0].is_null()));
+    let constraints = spec.get("topologySpreadConstraints").list(&mut Findings::default());
+    let soft =
+        constraints.into_iter().filter(|field| field.get("whenUnsatisfiable").as_str() == Some("ScheduleAnyway"));
+    if let Some(field) = preferred.chain(soft).next() {
+        field.warn("Tidewater chooses the nodes without this preference: make it a hard rule if it matters", findings);
+    }
+}
+
 /// Reads the spread constraints of a pod that can keep it from being scheduled.
 pub(super) fn spread(spec: &ManifestField<'_>, findings: &mut Findings) -> Vec<SpreadConstraint> {
     let constraints = spec.get("topologySpreadConstraints").list_of_at_most(MAX_TERMS, findings);

@@ -57,6 +57,7 @@ impl<'a> PodParts<'a> {
     /// Adds the rules of these pods, which have these requests, to their group. The selectors still have to be
     /// [resolved](super::labels::GroupLabels::resolve).
     pub(super) fn add_rules(&self, need: &mut GroupNeed, takes: &Takes, reading: Reading<'_>, findings: &mut Findings) {
+        affinity::warn_of_preferences(&self.affinity, &self.spec, findings);
         if reading.is_for_level_6 {
             let why = "resource claims need feature level 7: run `tidewater upgrade finish` first";
             return self.spec.get("resourceClaims").reject(why, findings);

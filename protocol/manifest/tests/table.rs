@@ -31,14 +31,14 @@ const ACCEPTED: &[(In, &str)] = &[
     (In::Container, "{resources: {limits: {cpu: 2, memory: 4Gi, nvidia.com/gpu: 1}}}"),
     (In::Container, "{resources: {limits: {cpu: 2, memory: 4Gi, google.com/tpu: 4}}}"),
     (In::Pod, "{nodeSelector: {disk: ssd}}"),
-    (In::Pod, "{topologySpreadConstraints: [{topologyKey: rack, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway}]}"),
-    (In::Pod, "{priorityClassName: high}"),
     (In::Pod, "{resources: {limits: {cpu: 8}}}"),
     (In::SparkApplication, "{sparkConf: {spark.executor.cores: '16', spark.executor.memory: 100g}}"),
     (In::SparkApplication, "{type: Python, sparkConf: {spark.executor.pyspark.memory: 2g}}"),
     (In::SparkApplication, "{dynamicAllocation: {enabled: true, minExecutors: 1, maxExecutors: 5}}"),
 ];
 const CHANGED: &[(In, &str)] = &[
+    (In::Pod, "{topologySpreadConstraints: [{topologyKey: rack, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway}]}"),
+    (In::Pod, "{priorityClassName: high}"),
     (In::Container, "{resources: {}}"),
     (In::RayCluster, "{enableInTreeAutoscaling: true}"),
     (In::RayJob, "{submissionMode: HTTPMode}"),

@@ -213,7 +213,11 @@ impl<'a> ManifestField<'a> {
 
     /// Reports something that its author may not expect.
     pub(super) fn warn(&self, problem: impl ToString, findings: &mut Findings) {
-        findings.warnings.push(SpecError { field: self.path.clone(), problem: problem.to_string() });
+        let warning = SpecError { field: self.path.clone(), problem: problem.to_string() };
+        // A pod template is read once for workers, and once for a head or driver.
+        if findings.warnings.last() != Some(&warning) {
+            findings.warnings.push(warning);
+        }
     }
 
     /// Reports an error if this field is missing or empty.

@@ -21,6 +21,9 @@ pub const DEVICE_CLASS: &str = "deviceclass.resource.kubernetes.io/";
 /// The prefix of the counted resource that stands for the volumes that a CSI driver can attach to a node.
 pub const ATTACHABLE_VOLUMES: &str = "attachable-volumes-csi-";
 
+/// The prefix of the counted resource that stands for a node's own volumes of a StorageClass without a provisioner.
+pub const LOCAL_VOLUMES: &str = "local-volumes-";
+
 /// The hard scheduling rules of a pod, apart from node selectors, tolerations and extended resources.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Record)]
 #[serde(rename_all = "camelCase")]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use protocol::capacity::MAX_NODES;
 use protocol::ids::NodeName;
-use protocol::kubernetes::{LabelSet, MAX_OBJECTS, NodeFacts, ObjectFacts, ObjectKey, ObjectKind, ObjectUse};
+use protocol::kubernetes::{HOSTNAME, LabelSet, MAX_OBJECTS, NodeFacts, ObjectFacts, ObjectKey, ObjectKind, ObjectUse};
 
 use super::Facts;
 use super::devices::{ClaimTemplate, DeviceClaim, DeviceClass, DeviceSlice, Devices};
@@ -189,6 +189,9 @@ impl FactsStore {
         let mut facts = node.facts(&pods);
         facts.resources.extend(self.storage.attachable_volumes(name, &pods, reads));
         facts.resources.extend(self.devices.counts(name, is_own_pod, reads));
+        if let Some(host) = facts.labels.get(HOSTNAME) {
+            facts.resources.extend(self.storage.local_volumes(host, is_own_pod, reads));
+        }
         Some(facts)
     }
 

@@ -6,13 +6,15 @@ mod objects;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::kubernetes::{ATTACHABLE_VOLUMES, CountedResource, LabelRequirement, NODE_NAME, ObjectFacts};
+use protocol::kubernetes::{
+    ATTACHABLE_VOLUMES, CountedResource, LOCAL_VOLUMES, LabelRequirement, NODE_NAME, ObjectFacts,
+};
 
 use super::pods::PodUsage;
 use super::selectors::{NodeSet, unusable};
 use super::table::{Reads, Table};
-use objects::migrated_driver;
 pub(super) use objects::{CsiDriver, CsiNode, StorageCapacity, StorageClass, Volume, VolumeClaim};
+use objects::{host_group, migrated_driver};
 
 const NO_VOLUME: &str = "has no available volume, and none can be provisioned";
 
@@ -60,9 +62,36 @@ impl Storage {
         limits.collect()
     }
 
+    /// Returns a host's volumes by class. Those that members got as ephemeral volumes are included, because the planner
+    /// subtracts them. `is_own_pod` takes a UID.
+    pub fn local_volumes(
+        &self,
+        host: &str,
+        is_own_pod: impl Fn(&str) -> bool,
+        reads: &Reads,
+    ) -> BTreeMap<String, CountedResource> {
+        let mut counts: BTreeMap<String, CountedResource> = BTreeMap::new();
+        for volume in self.volumes.group(&host_group(host), reads) {
+            let Some(taker) = &volume.offered_to else { continue };
+            let owner = || self.claims.get(taker, reads)?.owner.as_deref();
+            if *taker == volume.spec.class || owner().is_some_and(&is_own_pod) {
+                counts.entry(format!("{LOCAL_VOLUMES}{}", volume.spec.class)).or_default().allocatable += 1;
+            }
+        }
+        counts
+    }
+
+    /// Returns the counted resource that a new claim of this class takes.
+    fn taken_by_new_claim(&self, class: &StorageClass, reads: &Reads) -> BTreeMap<String, u64> {
+        if class.driver.is_none() && self.volumes.group(&class.name, reads).all(|volume| volume.host().is_some()) {
+            return [(format!("{LOCAL_VOLUMES}{}", class.name), 1)].into();
+        }
+        one_attachment(class.driver.as_deref())
+    }
+
     pub fn claim_facts(&self, key: &str, reads: &Reads) -> Option<ObjectFacts> {
         let claim = self.claims.get(key, reads)?;
-        let facts = match &claim.volume {
+        let mut facts = match &claim.volume {
             _ if claim.is_being_deleted => unusable("is being deleted"),
             _ if claim.is_lost => unusable("has lost its volume"),
             Some(volume) if claim.is_bound => self.bound(volume, reads),
@@ -76,7 +105,8 @@ impl Storage {
             },
         };
         let max_users = claim.spec.has_mode("ReadWriteOncePod").then_some(1);
-        Some(ObjectFacts { max_users, resources: one_attachment(self.driver_of(claim, reads)), ..facts })
+        facts.resources.extend(one_attachment(self.driver_of(claim, reads)));
+        Some(ObjectFacts { max_users, ..facts })
     }
 
     /// Returns where a new claim of this class can get a volume of some size.
@@ -84,7 +114,7 @@ impl Storage {
         let class = if name.is_empty() { self.default_class(reads)? } else { self.classes.get(name, reads)? };
         let mut nodes = self.provisionable(class, 1, reads);
         nodes.0.extend(self.volumes.group(&class.name, reads).flat_map(|volume| volume.affinity.0.clone()));
-        Some(ObjectFacts { resources: one_attachment(class.driver.as_deref()), ..nodes.into_facts(NO_VOLUME) })
+        Some(ObjectFacts { resources: self.taken_by_new_claim(class, reads), ..nodes.into_facts(NO_VOLUME) })
     }
 
     /// Admission picks the newest of several defaults, and the first by name among equally old ones.
@@ -124,7 +154,9 @@ impl Storage {
             is_exclusive |= self.is_exclusive(volume, reads);
         }
         let together_by = if is_exclusive { vec![NODE_NAME.to_owned()] } else { together_by.into_iter().collect() };
-        ObjectFacts { together_by, ..nodes.into_facts(NO_VOLUME) }
+        let has_reserved_volume = self.volumes.group(key, reads).next().is_some();
+        let resources = if has_reserved_volume { BTreeMap::new() } else { self.taken_by_new_claim(class, reads) };
+        ObjectFacts { together_by, resources, ..nodes.into_facts(NO_VOLUME) }
     }
 
     /// Returns the existing volumes that a claim can be bound to. One that is reserved for it excludes the others.

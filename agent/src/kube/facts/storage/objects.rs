@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use protocol::kubernetes::{LabelOperator, LabelRequirement, LabelSet, Round, ZONE};
+use protocol::kubernetes::{HOSTNAME, LabelOperator, LabelRequirement, LabelSet, Round, ZONE};
 use serde_json::Value;
 
 use crate::kube::facts::json::{amount, is_being_deleted, items, labels, optional_text, text, texts};
@@ -74,6 +74,8 @@ impl VolumeSpec {
 #[derive(PartialEq)]
 pub(in crate::kube) struct VolumeClaim {
     pub(super) uid: String,
+    /// The UID of the pod that it was created for.
+    pub(super) owner: Option<String>,
     pub(super) spec: VolumeSpec,
     pub(super) selector: Vec<LabelRequirement>,
     pub(super) volume: Option<String>,
@@ -91,6 +93,9 @@ impl VolumeClaim {
         let annotations = &claim["metadata"]["annotations"];
         Self {
             uid: text(&claim["metadata"]["uid"]).to_owned(),
+            owner: items(&claim["metadata"]["ownerReferences"])
+                .find(|owner| owner["kind"] == "Pod")
+                .and_then(|owner| optional_text(&owner["uid"])),
             spec: VolumeSpec::read(claim, &claim["spec"]["resources"]["requests"]["storage"]),
             selector: label_selector(&claim["spec"]["selector"]).unwrap_or_default(),
             volume: optional_text(&claim["spec"]["volumeName"]),
@@ -114,16 +119,30 @@ pub(in crate::kube) struct Volume {
     /// The UID of the claim that it is reserved for.
     pub(super) claim_uid: Option<String>,
     /// The key of that claim, or its class if any claim may have it.
-    offered_to: Option<String>,
+    pub(super) offered_to: Option<String>,
 }
 
 impl Row for Volume {
     fn groups(&self) -> Vec<String> {
-        self.offered_to.iter().cloned().collect()
+        self.offered_to.iter().cloned().chain(self.host().map(host_group)).collect()
     }
 }
 
+/// Returns the group of the volumes on a host. No claim or class has such a name.
+pub(super) fn host_group(host: &str) -> String {
+    format!("<host> {host}")
+}
+
 impl Volume {
+    /// Returns the host name of its node, if it is local to one.
+    pub(super) fn host(&self) -> Option<&str> {
+        let [term] = &self.affinity.0[..] else { return None };
+        let names_one = |wanted: &&LabelRequirement| {
+            wanted.key == HOSTNAME && wanted.operator == LabelOperator::In && wanted.values.len() == 1
+        };
+        term.iter().find(names_one).map(|wanted| wanted.values[0].as_str())
+    }
+
     pub fn read(volume: &Value) -> Self {
         let fields = &volume["spec"];
         let spec = VolumeSpec::read(volume, &fields["capacity"]["storage"]);

@@ -182,3 +182,26 @@ fn claims_are_unknown_while_volumes_are_forbidden() {
     cluster.store.apply(Update::Volumes(WatchUpdate::Listed(vec![]).into()));
     assert_eq!(*cluster.facts(), before);
 }
+
+#[test]
+fn local_volumes_count_unless_strangers_have_them() {
+    const LOCAL: &str = "local-volumes-fast";
+    let mut cluster = Cluster::new();
+    cluster.add_node("n", json!({"metadata": {"labels": {"kubernetes.io/hostname": "host"}}}));
+    cluster.put(Update::StorageClasses, "fast", StorageClass::read(&class("kubernetes.io/no-provisioner")));
+    let mut local = volume("host", "2Ti");
+    local["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"][0]["matchExpressions"][0]["key"] =
+        "kubernetes.io/hostname".into();
+    cluster.put(Update::Volumes, "free", Volume::read(&local));
+    assert_eq!(cluster.object(ObjectKind::StorageClass, "fast").unwrap().resources, [(LOCAL.into(), 1)].into());
+    assert_eq!(cluster.set_data(&claim("ReadWriteOnce")).resources, [(LOCAL.into(), 1)].into());
+
+    local["spec"]["claimRef"] = json!({"namespace": "team", "name": "data"});
+    cluster.put(Update::Volumes, "v", Volume::read(&local));
+    let mut ephemeral = bound_claim("ReadWriteOnce");
+    ephemeral["metadata"]["ownerReferences"] = json!([{"kind": "Pod", "uid": "member"}]);
+    cluster.set_data(&ephemeral);
+    assert_eq!(cluster.counted(LOCAL), Some((1, 0)));
+    cluster.add_pod("n", "member", json!({"metadata": {"labels": attempt_labels("here", "ours")}}));
+    assert_eq!(cluster.counted(LOCAL), Some((2, 0)));
+}

@@ -4,8 +4,8 @@ use std::fmt;
 
 use itertools::Itertools;
 use protocol::kubernetes::{
-    ATTACHABLE_VOLUMES, AffinityTerm, DEVICE_CLASS, Disk, HostPort, LabelRequirement, Mismatch, NODE_NAME, ObjectUse,
-    SpreadConstraint,
+    ATTACHABLE_VOLUMES, AffinityTerm, DEVICE_CLASS, Disk, HostPort, LOCAL_VOLUMES, LabelRequirement, Mismatch,
+    NODE_NAME, ObjectUse, SpreadConstraint,
 };
 use protocol::resources::DataSize;
 
@@ -43,10 +43,14 @@ impl fmt::Display for Cause<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             Cause::Resource { name, needs, free } => {
-                match (name.strip_prefix(DEVICE_CLASS), name.strip_prefix(ATTACHABLE_VOLUMES)) {
-                    (Some(class), _) => write!(f, "offer too few devices of the class {class}")?,
-                    (_, Some(driver)) => write!(f, "can attach too few volumes of {driver}")?,
-                    _ => Mismatch::Resource(name).fmt(f)?,
+                let special = [
+                    (DEVICE_CLASS, "offer too few devices of the class"),
+                    (ATTACHABLE_VOLUMES, "can attach too few volumes of"),
+                    (LOCAL_VOLUMES, "have too few volumes of the class"),
+                ];
+                match special.into_iter().find_map(|(prefix, words)| Some((words, name.strip_prefix(prefix)?))) {
+                    Some((words, subject)) => write!(f, "{words} {subject}")?,
+                    None => Mismatch::Resource(name).fmt(f)?,
                 }
                 write!(f, ": a member needs {}, and they have at most {} left", amount(name, needs), amount(name, free))
             }

@@ -86,4 +86,6 @@ pub struct ObjectFacts {
     pub overhead_cpu_milli: u64,
     /// The memory that a RuntimeClass adds, in MiB.
     pub overhead_memory_mib: u64,
+    /// For a StorageClass: its `node_terms` by the size of the largest volume there, in MiB.
+    pub node_terms_by_mib: BTreeMap<u64, Vec<Vec<LabelRequirement>>>,
 }

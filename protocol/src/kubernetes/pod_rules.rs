@@ -43,6 +43,8 @@ pub struct PodRules {
     pub anti_affinity: Vec<AffinityTerm>,
     /// The topology spread constraints with `DoNotSchedule`.
     pub spread: Vec<SpreadConstraint>,
+    /// The size of its largest new volume of each StorageClass, in MiB.
+    pub volume_mib: BTreeMap<String, u64>,
 }
 
 /// A port of a node.

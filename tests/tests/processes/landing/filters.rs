@@ -6,7 +6,9 @@ use serde_json::{Value, json};
 
 use super::cases::{Case, two_nodes};
 use super::layout::Layout;
-use super::objects::{FABRIC, Gang, HOST, HUGE_PAGES, ZONE, labels, node, object, offering, volume, zonal_volume};
+use super::objects::{
+    FABRIC, Gang, HOST, HUGE_PAGES, ZONE, labels, local_volume, merged, node, object, offering, volume, zonal_volume,
+};
 use super::scenario::Scenario;
 
 const EFA: &str = "vpc.amazonaws.com/efa";
@@ -17,6 +19,7 @@ pub const CASES: &[Case] = &[
     ("extended resource", extended_resource),
     ("huge pages", huge_pages),
     ("zonal volume", zonal_claim),
+    ("ephemeral volumes", ephemeral_volumes),
     ("resource claim", resource_claim),
     ("spread", spread),
     ("missing claim and foreign pods", other_objects),
@@ -66,6 +69,26 @@ fn zonal_claim(scene: &Scenario<'_>, name: &str) -> anyhow::Result<()> {
     scene.cluster.add_volume(&zonal_volume("corpus", "b"))?;
     two_nodes(scene, name, [zone.clone(), json!({})])?;
     needs_third_node(scene, &Gang::new(name, 2, 8).claim("corpus"), "corpus", zone)
+}
+
+/// One node has a single volume, and that of the other is too small.
+fn ephemeral_volumes(scene: &Scenario<'_>, name: &str) -> anyhow::Result<()> {
+    let class = json!({"provisioner": "kubernetes.io/no-provisioner", "volumeBindingMode": "WaitForFirstConsumer"});
+    scene.cluster.create(&object("storage.k8s.io/v1", "StorageClass", "nvme", class))?;
+    let add_volume = |name: &str, node: &str, size: &str| {
+        let spec = json!({"spec": {"storageClassName": "nvme", "capacity": {"storage": size}}});
+        scene.cluster.create(&merged(local_volume(name, node), spec))
+    };
+    let nodes = two_nodes(scene, name, [json!({}), json!({})])?;
+    add_volume("first", &nodes[0], "500G")?;
+    add_volume("small", &nodes[1], "1Gi")?;
+    let claim = json!({"storageClassName": "nvme", "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "500G"}}});
+    let volumes = json!({"volumes": [{"name": "scratch", "ephemeral": {"volumeClaimTemplate": {"spec": claim}}}]});
+    scene.submit(&Gang::new(name, 2, 1).spec(volumes))?;
+    scene.is_blocked(name, "too few volumes of the class nvme")?;
+    scene.is_blocked(name, "from StorageClass nvme")?;
+    add_volume("second", &nodes[0], "1Ti")?;
+    scene.lands(name, 1).map(drop)
 }
 
 fn resource_claim(scene: &Scenario<'_>, name: &str) -> anyhow::Result<()> {

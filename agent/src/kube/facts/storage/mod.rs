@@ -109,12 +109,18 @@ impl Storage {
         Some(ObjectFacts { max_users, ..facts })
     }
 
-    /// Returns where a new claim of this class can get a volume of some size.
+    /// Returns where a new claim of this class can get a volume.
     pub fn class_facts(&self, name: &str, reads: &Reads) -> Option<ObjectFacts> {
         let class = if name.is_empty() { self.default_class(reads)? } else { self.classes.get(name, reads)? };
-        let mut nodes = self.provisionable(class, 1, reads);
-        nodes.0.extend(self.volumes.group(&class.name, reads).flat_map(|volume| volume.affinity.0.clone()));
-        Some(ObjectFacts { resources: self.taken_by_new_claim(class, reads), ..nodes.into_facts(NO_VOLUME) })
+        let existing =
+            self.volumes.group(&class.name, reads).map(|volume| (volume.spec.bytes, volume.affinity.clone()));
+        let mut node_terms_by_mib: BTreeMap<u64, Vec<_>> = BTreeMap::new();
+        for (bytes, nodes) in self.provisionable(class, reads).into_iter().chain(existing) {
+            node_terms_by_mib.entry(bytes >> 20).or_default().extend(nodes.0);
+        }
+        let nodes = NodeSet(node_terms_by_mib.values().flatten().cloned().collect());
+        let resources = self.taken_by_new_claim(class, reads);
+        Some(ObjectFacts { resources, node_terms_by_mib, ..nodes.into_facts(NO_VOLUME) })
     }
 
     /// Admission picks the newest of several defaults, and the first by name among equally old ones.
@@ -140,7 +146,8 @@ impl Storage {
                 ..ObjectFacts::default()
             };
         }
-        let mut nodes = self.provisionable(class, claim.spec.bytes, reads);
+        let sufficient = self.provisionable(class, reads).into_iter().filter(|(bytes, _)| *bytes >= claim.spec.bytes);
+        let mut nodes = NodeSet(sufficient.flat_map(|(_, nodes)| nodes.0).collect());
         let mut together_by = BTreeSet::new();
         let mut is_exclusive = false;
         if let Some(driver) = &class.driver {
@@ -173,13 +180,16 @@ impl Storage {
             .collect()
     }
 
-    fn provisionable(&self, class: &StorageClass, bytes: u64, reads: &Reads) -> NodeSet {
-        let Some(driver) = &class.driver else { return NodeSet::default() };
+    /// Returns the places where a class can provision volumes, each with the size of the largest in bytes.
+    fn provisionable(&self, class: &StorageClass, reads: &Reads) -> Vec<(u64, NodeSet)> {
+        let Some(driver) = &class.driver else { return vec![] };
         if !class.waits_for_consumer || !self.drivers.get(driver, reads).is_some_and(|driver| driver.reports_capacity) {
-            return class.topologies.clone();
+            return vec![(u64::MAX, class.topologies.clone())];
         }
-        let sufficient = self.capacities.group(&class.name, reads).filter(|capacity| capacity.bytes >= bytes);
-        class.topologies.intersection(&NodeSet(sufficient.filter_map(|capacity| capacity.topology.clone()).collect()))
+        let place = |capacity: &StorageCapacity| {
+            Some((capacity.bytes, class.topologies.intersection(&NodeSet(vec![capacity.topology.clone()?]))))
+        };
+        self.capacities.group(&class.name, reads).filter(|capacity| capacity.bytes > 0).filter_map(place).collect()
     }
 
     /// True if pods on a second node would hang with a Multi-Attach error. The scheduler does not check this.

@@ -16,6 +16,7 @@ pub(super) enum Cause<'a> {
     Port(&'a HostPort),
     Disk(&'a Disk),
     Overhead,
+    NoVolume { class: &'a ObjectUse, mib: u64 },
     AntiAffinity(&'a AffinityTerm),
     Repelled { key: &'a str },
     Affinity(&'a AffinityTerm),
@@ -56,6 +57,7 @@ impl fmt::Display for Cause<'_> {
             }
             Cause::Port(port) => write!(f, "have the host port {}/{} in use", port.port, port.protocol),
             Cause::Disk(disk) => write!(f, "have {} in use", disk.id),
+            Cause::NoVolume { class, mib } => write!(f, "can't get a volume of {} from {class}", DataSize(mib)),
             Cause::Overhead => write!(f, "have no room for the overhead of its RuntimeClass"),
             Cause::AntiAffinity(AffinityTerm { topology_key, selector, .. }) => {
                 write!(f, "break its pod anti-affinity: their {topology_key} would also have {}", pods(selector))

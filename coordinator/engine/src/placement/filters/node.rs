@@ -105,6 +105,16 @@ impl GroupFilters {
             if let Some(requirement) = node.unmet(&[], &facts.node_terms) {
                 return Err(Cause::Unreachable(object, requirement));
             }
+            if let Some(mib) = self.constraints.rules.as_ref().and_then(|rules| rules.volume_mib.get(&object.name))
+                && !facts.node_terms_by_mib.is_empty()
+                && !facts
+                    .node_terms_by_mib
+                    .range(mib..)
+                    .flat_map(|(_, terms)| terms)
+                    .any(|term| node.unmet(term, &[]).is_none())
+            {
+                return Err(Cause::NoVolume { class: object, mib: *mib });
+            }
             let overhead =
                 Resources { cpu_milli: facts.overhead_cpu_milli, memory_mib: facts.overhead_memory_mib, gpu_milli: 0 };
             if overhead != Resources::ZERO {

@@ -7,6 +7,7 @@ pub(super) mod ports;
 pub(super) mod spark;
 mod volumes;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::field::{Findings, ManifestField};
@@ -37,6 +38,8 @@ pub(super) struct PodParts<'a> {
     pub(super) added_ports: Vec<u16>,
     /// The objects that its controller makes it use.
     pub(super) added_objects: Vec<ObjectUse>,
+    /// The classes of the volumes that its controller creates, with their sizes in MiB.
+    pub(super) added_volumes: Vec<(String, u64)>,
 }
 
 impl<'a> PodParts<'a> {
@@ -51,6 +54,7 @@ impl<'a> PodParts<'a> {
             uses_host_network: spec.get("hostNetwork").is_true(),
             added_ports: vec![],
             added_objects: vec![],
+            added_volumes: vec![],
         })
     }
 
@@ -80,11 +84,19 @@ impl<'a> PodParts<'a> {
             affinity: affinity::terms(&self.affinity.get("podAffinity"), findings),
             anti_affinity: affinity::terms(&self.affinity.get("podAntiAffinity"), findings),
             spread: affinity::spread(&self.spec, findings),
+            volume_mib: BTreeMap::new(),
         };
+        let mut sizes = self.added_volumes.clone();
         for volume in &self.volumes {
-            rules.objects.extend(volumes::object(volume, findings));
+            if let Some(object) = volumes::object(volume, findings) {
+                sizes.extend(volumes::ephemeral_mib(volume, findings).map(|mib| (object.name.clone(), mib)));
+                rules.objects.push(object);
+            }
             rules.disks.extend(volumes::disk(volume, findings));
         }
+        // The last size of a class stays.
+        sizes.sort();
+        rules.volume_mib.extend(sizes);
         let volumes = rules.objects.len() + rules.disks.len();
         for (count, what) in [(rules.host_ports.len(), "host ports"), (volumes, "volume claims and disks")] {
             if count > MAX_USES {

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::super::field::{Findings, ManifestField};
-use super::{PodParts, object, ports, running};
-use crate::kubernetes::{ObjectKind, ObjectUse};
+use super::{PodParts, object, ports, running, volumes::mib};
+use crate::kubernetes::ObjectKind;
 
 /// Spark replaces this in the name of a claim that it creates for each pod.
 const ON_DEMAND: &str = "OnDemand";
@@ -23,7 +23,7 @@ pub(in super::super) fn parts<'a>(spec: &ManifestField<'a>, role: &str, findings
         pod.containers.extend(running(&own, "sidecars", findings));
         pod.added_ports.extend(exporter_port(&spec.get("monitoring"), role, findings));
         pod.volumes.extend(mounted_volumes(spec, &own, findings));
-        pod.added_objects = claims(&conf, role, findings);
+        add_claims(&mut pod, &conf, role, findings);
     });
     // The role has the `ports` of Spark's own container.
     pod.containers.push(own);
@@ -76,12 +76,11 @@ fn mounted_volumes<'a>(
     volumes
 }
 
-/// Returns the claims that properties name, and the storage classes of those that Spark creates.
-fn claims(conf: &ManifestField<'_>, role: &str, findings: &mut Findings) -> Vec<ObjectUse> {
+/// Adds the claims that properties name, and the storage classes of those that Spark creates.
+fn add_claims(pod: &mut PodParts<'_>, conf: &ManifestField<'_>, role: &str, findings: &mut Findings) {
     let prefix = format!("spark.kubernetes.{role}.volumes.persistentVolumeClaim.");
     let properties = conf.entries();
     let volumes = properties.iter().filter_map(|(name, _)| name.strip_prefix(&prefix)?.split('.').next());
-    let mut objects = vec![];
     for volume in volumes.collect::<BTreeSet<_>>() {
         let option = |name: &str| conf.get(&format!("{prefix}{volume}.options.{name}")).as_str();
         // The operator sets the name for a local directory in `spec.volumes`.
@@ -89,11 +88,14 @@ fn claims(conf: &ManifestField<'_>, role: &str, findings: &mut Findings) -> Vec<
         let is_per_pod = name.contains(ON_DEMAND) || name.contains("SPARK_EXECUTOR_ID");
         match option("storageClass") {
             _ if !is_per_pod && option("storageClass").and(option("sizeLimit")).is_none() => {
-                objects.push(object(ObjectKind::PersistentVolumeClaim, name));
+                pod.added_objects.push(object(ObjectKind::PersistentVolumeClaim, name));
             }
-            Some(class) if !class.is_empty() => objects.push(object(ObjectKind::StorageClass, class)),
+            Some(class) if !class.is_empty() => {
+                pod.added_objects.push(object(ObjectKind::StorageClass, class));
+                let size = mib(&conf.get(&format!("{prefix}{volume}.options.sizeLimit")), findings);
+                pod.added_volumes.extend(size.map(|mib| (class.to_owned(), mib)));
+            }
             _ => findings.has_unplanned_rules |= option("claimName").is_some(),
         }
     }
-    objects
 }

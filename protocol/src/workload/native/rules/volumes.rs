@@ -1,7 +1,7 @@
 //! The volumes that decide where a pod can run.
 
 use super::super::field::{Findings, ManifestField};
-use crate::kubernetes::{Disk, ObjectKind, ObjectUse};
+use crate::kubernetes::{Disk, ObjectKind, ObjectUse, Round};
 
 /// The types of in-line volumes whose users conflict on a node, each with the field that names its disk.
 const DISKS: [(&str, &str); 4] =
@@ -29,6 +29,17 @@ pub(super) fn object(volume: &ManifestField<'_>, findings: &mut Findings) -> Opt
         return None;
     }
     Some(super::object(ObjectKind::StorageClass, class.unwrap_or_default()))
+}
+
+/// Returns the size of a generic ephemeral volume.
+pub(super) fn ephemeral_mib(volume: &ManifestField<'_>, findings: &mut Findings) -> Option<u64> {
+    let claim = volume.get("ephemeral").get("volumeClaimTemplate").get("spec");
+    mib(&claim.get("resources").get("requests").get("storage"), findings)
+}
+
+/// Reads a size. Capacities are rounded down too, so that a volume of exactly this size suffices.
+pub(super) fn mib(size: &ManifestField<'_>, findings: &mut Findings) -> Option<u64> {
+    size.amount(|quantity| quantity.mib(Round::Down), findings)
 }
 
 /// Returns the disk of an in-line volume.

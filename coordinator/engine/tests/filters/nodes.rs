@@ -127,3 +127,13 @@ fn unreadable_kinds_block_only_resource_claims() {
     );
     world.assert_waits("claim", "ResourceClaimTemplate any can't be read by the agent");
 }
+
+#[test]
+fn overhead_of_starting_jobs_is_taken() {
+    let mut world = World::new(&["a-1"]);
+    world.add_object(RuntimeClass, "kata", ObjectFacts { overhead_cpu_milli: 2_000, ..ObjectFacts::default() });
+    for name in ["first", "second"] {
+        world.submit(name, job("x", 1, 1, json!({"runtimeClassName": "kata", "limits": {"cpu": 31}})));
+    }
+    world.assert_waits("second", "no room for the overhead");
+}

@@ -13,7 +13,7 @@ use protocol::workload::GroupNeed;
 
 use super::GroupFilters;
 use super::domains::{Demand, DomainRule, Domains, repelling_terms};
-use super::node::NodeView;
+use super::node::{NodeView, overhead};
 use super::pods::{Members, Placed, Pod, Residents};
 use crate::capacity::Nodes;
 use crate::facts::ClusterFacts;
@@ -165,8 +165,10 @@ impl<'a> TargetCluster<'a> {
             None => constraints.resources.contains_key(*name),
         };
         let resources = BTreeSet::from_iter(requested.map(|(name, _)| name).filter(is_counted).cloned());
-        let has_rivals =
-            |own: &&Arc<Members>| !(resources.is_empty() && own.host_ports().is_empty() && own.disks().is_empty());
+        let has_rivals = |own: &&Arc<Members>| {
+            !(resources.is_empty() && own.host_ports().is_empty() && own.disks().is_empty())
+                || overhead(own, nodes).is_some()
+        };
         let residents = members.filter(has_rivals).map(|_| Arc::clone(self.residents()));
         let resources = resources.into_iter().collect();
         GroupFilters {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use protocol::kubernetes::{
-    ATTACHABLE_VOLUMES, CountedResource, HOSTNAME, LabelRequirement, NODE_NAME, NodeFacts, ObjectUse, PodConstraints,
-    REPORTED_LABELS, ZONE, first_unmet,
+    ATTACHABLE_VOLUMES, CountedResource, HOSTNAME, LabelRequirement, NODE_NAME, NodeFacts, ObjectKind, ObjectUse,
+    PodConstraints, REPORTED_LABELS, ZONE, first_unmet,
 };
 use protocol::resources::Resources;
 
@@ -100,7 +100,6 @@ impl GroupFilters {
         if let Some(requirement) = node.unmet(&self.constraints.selector, &self.constraints.terms) {
             return Err(Cause::Label(requirement));
         }
-        let mut room = u64::MAX;
         for (object, facts) in &self.objects {
             if let Some(requirement) = node.unmet(&[], &facts.node_terms) {
                 return Err(Cause::Unreachable(object, requirement));
@@ -115,13 +114,9 @@ impl GroupFilters {
             {
                 return Err(Cause::NoVolume { class: object, mib: *mib });
             }
-            let overhead =
-                Resources { cpu_milli: facts.overhead_cpu_milli, memory_mib: facts.overhead_memory_mib, gpu_milli: 0 };
-            if overhead != Resources::ZERO {
-                room = Some(free.members(&(*each + overhead))).filter(|room| *room > 0).ok_or(Cause::Overhead)?;
-            }
         }
         let neighbors = Neighbors { filters: self, node, row, occupancy };
+        let mut room = neighbors.room_by_overhead(free, each)?;
         for name in &self.resources {
             room = room.min(neighbors.room_by_resource(name)?);
         }
@@ -140,6 +135,14 @@ impl GroupFilters {
         let by_objects: i128 = own.map(|object| self.taken_by_object(members.namespace(), object, resource)).sum();
         by_objects + members.constraints.as_deref().map_or(0, |pod| requested(pod, resource))
     }
+}
+
+/// Returns the cpu and memory that a RuntimeClass adds to each member, if any.
+pub(super) fn overhead(members: &Members, nodes: &Nodes) -> Option<Resources> {
+    let class = members.objects().iter().find(|object| object.kind == ObjectKind::RuntimeClass)?;
+    let facts = nodes.facts.as_ref()?.object("", class)?;
+    let added = Resources { cpu_milli: facts.overhead_cpu_milli, memory_mib: facts.overhead_memory_mib, gpu_milli: 0 };
+    (added != Resources::ZERO).then_some(added)
 }
 
 fn requested(pod: &PodConstraints, resource: &str) -> i128 {
@@ -168,6 +171,19 @@ impl<'f> Neighbors<'f, '_> {
     fn has(&self, is_wanted: impl Fn(&dyn Pod) -> bool) -> bool {
         let members: i64 = self.members().filter(|placed| is_wanted(&*placed.pod)).map(|placed| placed.count).sum();
         members > 0 || self.has_foreign(is_wanted)
+    }
+
+    fn room_by_overhead(&self, free: &FreeResources, each: &Resources) -> Result<u64, Cause<'f>> {
+        let overhead = |members: &Members| overhead(members, &self.filters.nodes);
+        let Some(own) = self.filters.members.as_deref().and_then(overhead) else { return Ok(u64::MAX) };
+        // Capacity frames have the overhead of a member only once its pod is bound.
+        let starting = self.members().filter(|placed| !placed.pod.is_settled());
+        let changes = starting
+            .filter_map(|placed| Some((overhead(&placed.pod)?.times(placed.count.unsigned_abs()), placed.count)));
+        let pending = changes
+            .fold(Resources::ZERO, |sum, (more, count)| if count < 0 { sum.saturating_sub(&more) } else { sum + more });
+        let left = FreeResources { all: free.all.saturating_sub(&pending), ..free.clone() };
+        Some(left.members(&(*each + own))).filter(|room| *room > 0).ok_or(Cause::Overhead)
     }
 
     fn room_by_conflicts(&self) -> Result<u64, Cause<'f>> {

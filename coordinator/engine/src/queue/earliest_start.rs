@@ -236,6 +236,10 @@ fn ends_by_node(target: &mut TargetCluster<'_>, shapes: &[GroupShape], ends: &[E
     on.retain(|row, _| shapes.iter().any(|shape| holds(*row, shape)));
     let mut nodes: Vec<Vec<usize>> = on.into_values().collect();
     nodes.sort_by_key(|on_node| on_node.iter().filter(|index| !ends[**index].is_ending).count());
+    if spans_nodes(shapes) {
+        // The gang may also wait for an attempt on a node that it can't use.
+        nodes.extend((0..ends.len()).map(|index| vec![index]));
+    }
     nodes
 }
 

@@ -55,6 +55,7 @@ fn wait_for_exclusive_volume_leaves_no_node_idle() {
     elsewhere["nodeSelector"] = json!({HOSTNAME: "a-2"});
     world.submit("next", job("x", 1, 1, elsewhere));
     world.assert_waits("next", "PersistentVolumeClaim own, whose limit of users (1) is reached");
+    assert!(world.0.plan().waiting[&uid("next")].reserved.is_some());
     assert_eq!(world.place("filler", job("x", 1, 8, json!({}))), "a-2");
 }
 

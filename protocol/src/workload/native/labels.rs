@@ -126,7 +126,9 @@ impl GroupLabels<'_> {
     fn conditions(&self, requirement: &LabelRequirement) -> Option<Vec<LabelRequirement>> {
         let key = requirement.key.as_str();
         let unpredictable = UNPREDICTABLE.iter().find(|(label, _)| *label == key);
-        if requirement.values != [SAME_VALUE] {
+        let is_own_name =
+            JOB_NAME.contains(&key) && self.labels.get(key).is_some_and(|name| requirement.values == [name.as_str()]);
+        if requirement.values != [SAME_VALUE] && !is_own_name {
             return unpredictable.is_none().then(|| vec![requirement.clone()]);
         }
         if unpredictable.is_some_and(|(_, framework)| framework.is_none_or(|only| only == self.framework)) {

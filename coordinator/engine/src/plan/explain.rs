@@ -465,8 +465,8 @@ fn cure(candidate: &Candidate, now: UnixMs) -> Option<String> {
         Obstacle::ClaimElsewhere { cluster } => {
             format!("spec.placement.clusters is changed to avoid {cluster}: it then starts without the files there")
         }
-        Obstacle::UnusableObject { object, problem } => {
-            format!("{object} can be used in {cluster}, where it {problem}")
+        Obstacle::UnusableObject { object, .. } => {
+            format!("{object} is created or repaired in {cluster}")
         }
         Obstacle::NoSecrets => "spec.secrets is removed, or a Kubernetes cluster has enough free capacity".to_owned(),
         Obstacle::NoFence => {
@@ -490,7 +490,7 @@ fn cure(candidate: &Candidate, now: UnixMs) -> Option<String> {
             format!("one zone of {cluster} gets nodes for all {needs} members of group {group}, or it requests no EFA")
         }
         Obstacle::TooSmall { group, excluded: Some(excluded), .. } => {
-            format!("group {group} may use the nodes of {cluster} that now {}", excluded.cause)
+            format!("{cluster} gets nodes that suit group {group}, or its rules change: others {}", excluded.cause)
         }
         Obstacle::TooSmall { group, holds: 0, .. } => {
             format!("members of group {group} request less: none fits on any node of {cluster}, even empty")
@@ -503,7 +503,17 @@ fn cure(candidate: &Candidate, now: UnixMs) -> Option<String> {
             let more = if zones.is_empty() { "" } else { ", or more zones are accepted" };
             format!("group {group} is made smaller: {cluster} could hold {holds} of its {needs} members{more}")
         }
-        Obstacle::NoRoom { group, needs, fits, held_by_ghosts, held_by_sick, held_by_foreign, avoided, .. } => {
+        Obstacle::NoRoom {
+            group,
+            needs,
+            fits,
+            held_by_ghosts,
+            held_by_sick,
+            held_by_foreign,
+            avoided,
+            excluded,
+            ..
+        } => {
             let more = needs.saturating_sub(*fits).max(1);
             let mends = [
                 (held_by_ghosts, "the processes on its ghost GPUs end"),
@@ -521,7 +531,8 @@ fn cure(candidate: &Candidate, now: UnixMs) -> Option<String> {
                 }
                 None => String::new(),
             };
-            format!("capacity for {more} more of group {group} becomes free in {cluster}{mend}{again}")
+            let usable = if excluded.is_some() { ", on nodes that it may use" } else { "" };
+            format!("capacity for {more} more of group {group} becomes free in {cluster}{usable}{mend}{again}")
         }
         Obstacle::Avoided(avoided) => {
             format!("{cluster}, which could not run it after all, is used again, in {}", left(avoided.until, now))

@@ -54,7 +54,7 @@ fn host_port_is_used_once_on_each_node() {
     world.add_pod("a-1", ForeignPod { host_ports, ..foreign("other", "sshd") });
     assert_eq!(world.place("gang", job("x", 2, 1, with_port(22))), "a-2 a-3");
     world.submit("late", job("x", 1, 1, with_port(22)));
-    world.assert_waits("late", "host port 22/TCP in use (3 of them)");
+    world.assert_waits("late", "host port 22/TCP in use, or need it for another member (3 of them)");
 }
 
 #[test]

@@ -4,8 +4,8 @@ use std::fmt;
 
 use itertools::Itertools;
 use protocol::kubernetes::{
-    ATTACHABLE_VOLUMES, AffinityTerm, DEVICE_CLASS, Disk, HostPort, LOCAL_VOLUMES, LabelRequirement, Mismatch,
-    NODE_NAME, ObjectUse, SpreadConstraint,
+    ATTACHABLE_VOLUMES, AffinityTerm, DEVICE_CLASS, Disk, HostPort, LOCAL_VOLUMES, LabelOperator, LabelRequirement,
+    Mismatch, NODE_NAME, OWN_VALUE, ObjectUse, SpreadConstraint,
 };
 use protocol::resources::DataSize;
 
@@ -55,7 +55,9 @@ impl fmt::Display for Cause<'_> {
                 }
                 write!(f, ": a member needs {}, and they have at most {} left", amount(name, needs), amount(name, free))
             }
-            Cause::Port(port) => write!(f, "have the host port {}/{} in use", port.port, port.protocol),
+            Cause::Port(port) => {
+                write!(f, "have the host port {}/{} in use, or need it for another member", port.port, port.protocol)
+            }
             Cause::Disk(disk) => write!(f, "have {} in use", disk.id),
             Cause::NoVolume { class, mib } => write!(f, "can't get a volume of {} from {class}", DataSize(mib)),
             Cause::Overhead => write!(f, "have no room for the overhead of its RuntimeClass"),
@@ -66,8 +68,14 @@ impl fmt::Display for Cause<'_> {
             Cause::Affinity(AffinityTerm { topology_key, selector, .. }) => {
                 write!(f, "break its pod affinity: their {topology_key} has no {}", pods(selector))
             }
-            Cause::Spread(SpreadConstraint { topology_key, selector, max_skew, .. }) => {
-                write!(f, "break its topology spread over {topology_key} (maxSkew {max_skew}) of {}", pods(selector))
+            Cause::Spread(SpreadConstraint { topology_key, selector, max_skew, min_domains, .. }) => {
+                let domains = if *min_domains > 1 { format!(", minDomains {min_domains}") } else { String::new() };
+                write!(
+                    f,
+                    "break its topology spread over {topology_key} (maxSkew {max_skew}{domains}) of {}, ",
+                    pods(selector)
+                )?;
+                write!(f, "in which domains without room count too")
             }
             Cause::Shared { object, key: NODE_NAME } => write!(f, "can't use {object}, which only one node can have"),
             Cause::Shared { object, key } => write!(f, "can't use {object}, whose users must be in one {key}"),
@@ -84,6 +92,9 @@ fn pods(selector: &Option<Vec<LabelRequirement>>) -> String {
     match selector.as_deref() {
         None => "pods that match its missing labelSelector".to_owned(),
         Some([]) => "other pods".to_owned(),
+        Some([only]) if only.operator == LabelOperator::In && only.values == [OWN_VALUE] => {
+            "pods of this job".to_owned()
+        }
         Some(selector) => format!("pods with {}", selector.iter().join(",")),
     }
 }

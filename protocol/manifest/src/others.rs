@@ -76,6 +76,9 @@ impl Others {
         let is_companion =
             kind == "ResourceClaimTemplate" || (matches!(kind, "ConfigMap" | "Service") && value["apiVersion"] == "v1");
         let (companion, advice) = match is_companion.then(|| Companion::new(&value)) {
+            Some(Ok(template)) if template.is_claim_template() => {
+                (Some(template), "no job of its namespace refers to it: name it in resourceClaimTemplateName".into())
+            }
             Some(Ok(companion)) => (Some(companion), format!("no job refers to it; {OTHER_ADVICE}")),
             Some(Err(why)) => (None, format!("{why}; {OTHER_ADVICE}")),
             None => (None, ADVICE.iter().find(|(kinds, _)| kinds.contains(&kind)).map_or(OTHER_ADVICE, |a| a.1).into()),
@@ -128,9 +131,10 @@ impl Others {
             let errors = spec.problems().into_iter();
             problems.extend(errors.map(|error| Problem { what: error.problem, ..place.clone() }));
             if spec.objects.iter().any(Companion::is_claim_template) {
-                problems.extend(
-                    check::problems(spec).iter().map(|error| Problem { what: describe(error, spec), ..place.clone() }),
-                );
+                problems.extend(check::problems(spec).iter().map(|error| Problem {
+                    what: describe(error, spec),
+                    ..self.place_of(error, spec).unwrap_or(place).clone()
+                }));
                 spec.read_pods(&entry.workload.metadata.name);
             }
         }
@@ -141,6 +145,12 @@ impl Others {
             first.warnings.push(format!("{more} more objects are not created"));
         }
         problems
+    }
+
+    /// Returns the position of the object that has an error, unless that is the job itself.
+    fn place_of(&self, error: &SpecError, spec: &WorkloadSpec) -> Option<&Problem> {
+        let (object, _) = in_object(error, spec)?;
+        self.all.iter().find(|other| other.companion.as_ref() == Some(object)).map(|other| &other.warning)
     }
 
     /// Returns the objects that a job names, and the Services for its subdomain or its pods.
@@ -174,12 +184,15 @@ impl Others {
     }
 }
 
+/// Returns the object that has an error, and the field there.
+fn in_object<'a>(error: &'a SpecError, spec: &'a WorkloadSpec) -> Option<(&'a Companion, &'a str)> {
+    let (index, field) = error.field.strip_prefix("spec.objects[")?.split_once("].")?;
+    Some((spec.objects.get(index.parse::<usize>().ok()?)?, field))
+}
+
 /// Describes an error for the author of a file, who knows an object by its name, not by its index in `spec.objects`.
 fn describe(error: &SpecError, spec: &WorkloadSpec) -> String {
-    let in_object = spec.objects.iter().enumerate().find_map(|(index, object)| {
-        let field = error.field.strip_prefix(&format!("spec.objects[{index}]."))?;
-        Some(format!("{:?} {}: {field}", object.kind, object.name))
-    });
+    let in_object = in_object(error, spec).map(|(object, field)| format!("{:?} {}: {field}", object.kind, object.name));
     let field = in_object.as_deref().unwrap_or(error.field.trim_start_matches("spec.manifest."));
     format!("{field}: {}", error.problem)
 }

@@ -57,6 +57,7 @@ const REJECTED: &[(In, &str)] = &[
     (In::Container, "{name: Main}"),
     (In::Container, "{ports: [{containerPort: 70000}]}"),
     (In::Container, "{volumeMounts: [{name: v, mountPath: /v}]}"),
+    (In::Container, "{resources: {claims: [{name: gpu}]}}"),
     (In::Pod, "{nodeName: a}"),
     (In::Pod, "{resourceClaims: [{name: gpu}]}"),
     (In::Job, "{completionMode: Indexed, parallelism: 2}"),

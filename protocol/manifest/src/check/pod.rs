@@ -35,6 +35,7 @@ pub(super) fn check(template: &Value, path: &str, kind: &str, errors: &mut Error
         }
         check_mounts(container, &path, has_all_volumes.then_some(&volumes), errors);
         check_container(container, &path, errors);
+        check_claims(container, spec, &path, errors);
     }
     check_resources(spec, &path, errors);
     for (toleration, path) in entries(spec, "tolerations", &path) {
@@ -78,6 +79,15 @@ fn check_mounts(container: &Value, path: &str, volumes: Option<&BTreeSet<String>
         }
         if !is_set(&mount["mountPath"]) || !directories.insert(mount["mountPath"].as_str()) {
             errors.add(format!("{path}.mountPath"), "each mount needs a path of its own");
+        }
+    }
+}
+
+fn check_claims(container: &Value, pod: &Value, path: &str, errors: &mut Errors) {
+    for (claim, path) in entries(&container["resources"], "claims", &format!("{path}.resources")) {
+        let name = &claim["name"];
+        if !entries(pod, "resourceClaims", "").any(|(declared, _)| declared["name"] == *name) {
+            errors.add(format!("{path}.name"), format!("there is no claim {name}: add it to the pod's resourceClaims"));
         }
     }
 }

@@ -106,7 +106,7 @@ impl<'a> Role<'_, 'a> {
         let properties = self.properties("spark.kubernetes.*.label.");
         all.extend(properties.iter().filter_map(|(key, value)| Some((*key, value.as_str()?))));
         let inherited = labels::written(&application.get("metadata").get("labels"));
-        all.extend(inherited.into_iter().filter(|(key, _)| *key != super::QUEUE_LABEL));
+        all.extend(inherited.into_iter().filter(|(key, _)| !key.starts_with("kueue.x-k8s.io/")));
         all.extend(labels::written(&self.field("labels")));
         all
     }

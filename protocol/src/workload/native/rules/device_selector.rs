@@ -31,6 +31,7 @@ impl DeviceSelector {
     }
 
     fn add_condition(&mut self, condition: &str) -> Option<()> {
+        let condition = condition.strip_prefix('(').and_then(|rest| rest.strip_suffix(')')).unwrap_or(condition);
         let (subject, values): (&str, Vec<String>) = match condition.split_once("==") {
             Some((subject, value)) => (subject, vec![serde_json::from_str(value).ok()?]),
             None => {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
-use protocol::control::AttemptState;
+use protocol::control::{AttemptState, GroupPlacement};
 use protocol::ids::NodeName;
 use protocol::incident::Refusal;
 use tokio::time::Instant;
@@ -18,7 +18,7 @@ const MAX_NODES_TEXT: usize = 700;
 /// Parts of the scheduler's messages about volumes that are still being provisioned.
 const PROVISIONING: [&str; 2] = ["unbound immediate PersistentVolumeClaims", "waiting for ephemeral volume controller"];
 
-/// A member that can't start on the node to which it is pinned.
+/// A member that can't start on its planned node.
 pub(super) struct RefusedPod<'a> {
     pub pod: &'a Pod,
     pub node: &'a str,
@@ -28,7 +28,10 @@ pub(super) struct RefusedPod<'a> {
 
 impl<'a> RefusedPod<'a> {
     pub(super) fn of(pod: &'a Pod) -> Option<Self> {
-        let node = pinned_node(pod)?;
+        Self::on(pod, pinned_node(pod)?)
+    }
+
+    fn on(pod: &'a Pod, node: &'a str) -> Option<Self> {
         Some(Self { pod, node, message: by_kubelet(pod).or_else(|| by_scheduler(pod))? })
     }
 
@@ -55,10 +58,27 @@ fn by_scheduler(pod: &Pod) -> Option<&str> {
     (node_of(pod).is_none() && !is_terminating(pod) && !is_nominated && !waits_for_object).then_some(message)
 }
 
-/// Returns the refused members of an attempt.
-pub(super) fn refused_pods(objects: &AttemptObjects) -> Vec<RefusedPod<'_>> {
+/// Returns the first planned node of a group that has fewer of these pods than members.
+fn vacant_node<'a>(placement: &'a GroupPlacement, pods: impl Iterator<Item = &'a Pod>) -> Option<&'a str> {
+    let mut bound: BTreeMap<&str, u32> = BTreeMap::new();
+    for node in pods.filter(|pod| group_of(pod) == Some(placement.group.as_str())).filter_map(node_of) {
+        *bound.entry(node).or_default() += 1;
+    }
+    let is_incomplete = bound.values().sum::<u32>() < placement.members();
+    let mut shares = placement.nodes.iter().filter(|_| is_incomplete);
+    shares.find(|share| bound.get(share.node.as_str()) < Some(&share.members)).map(|share| share.node.as_str())
+}
+
+/// Returns the refused members of an attempt. A pod of an `unpinned` group that finds no node at all was also refused
+/// on the planned one.
+pub(super) fn refused_pods<'a>(objects: &'a AttemptObjects, unpinned: &'a [GroupPlacement]) -> Vec<RefusedPod<'a>> {
     let members = || objects.pods.values().filter(|pod| group_of(pod).is_some() && !has_gate(pod));
     let mut refused: Vec<_> = members().filter_map(RefusedPod::of).collect();
+    for placement in unpinned {
+        let Some(node) = vacant_node(placement, members()) else { continue };
+        let unbound = members().filter(|pod| group_of(pod) == Some(placement.group.as_str()) && node_of(pod).is_none());
+        refused.extend(unbound.filter_map(|pod| RefusedPod::on(pod, node)));
+    }
     // The pod that an affinity asks for may be a member that is still on its way.
     if members().any(|pod| node_of(pod).is_none() && !is_terminating(pod) && by_scheduler(pod).is_none()) {
         refused.retain(|refused| !refused.message.contains("pod affinity rules"));

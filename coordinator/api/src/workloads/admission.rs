@@ -121,6 +121,11 @@ impl Admission {
             Some(manifest) if seen.state.level < Level(7) => manifest.for_level_6()?,
             _ => spec.read_pods(&key.name),
         }
+        if seen.state.level >= Level(7) && spec.has_unplanned_rules() {
+            let problem = "only the cluster can check some of its scheduling rules, so its pods may leave their planned \
+                           nodes: see docs/reference/kubernetes-objects.md#scheduling-rules";
+            warnings.push(SpecError { field: "spec".into(), problem: problem.into() });
+        }
         let is_stored = |digest: &str| seen.state.contents.will_have(&key.namespace, digest, seen.view().now);
         self.digests.send_once(&key.namespace, &mut spec.objects, is_stored);
         let Some(manifest) = &mut spec.manifest else { return Ok(warnings) };

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::cluster::{is_refused, is_terminating};
 use super::filters;
-use super::objects::{FABRIC, Gang, labels, name_of, node, object};
+use super::objects::{FABRIC, Gang, ZONE, labels, name_of, node, object};
 use super::scenario::{Scenario, attempts};
 use crate::TestResult;
 use crate::api::text;
@@ -16,7 +16,12 @@ use crate::environment::{TIMEOUT, TestEnvironment, wait_for};
 /// A title, and a function that gets a unique name for its workload and nodes.
 pub type Case = (&'static str, fn(&Scenario<'_>, &str) -> anyhow::Result<()>);
 
-const PINNED: &[Case] = &[("four and one", four_and_one), ("priority class", priority_class), ("refusal", refusal)];
+const PINNED: &[Case] = &[
+    ("four and one", four_and_one),
+    ("priority class", priority_class),
+    ("refusal", refusal),
+    ("unplanned rule", unplanned_rule),
+];
 const UNPINNED: &[Case] = &[("stray pod", stray_pod), ("stray pod with a priority class", stray_priority_class)];
 const WITHDRAWN_WITHIN: Duration = Duration::from_secs(15);
 
@@ -75,6 +80,15 @@ fn until_refused(scene: &Scenario<'_>, name: &str) -> anyhow::Result<()> {
     .with_context(|| scene.diagnose(name))
 }
 
+fn until_withdrawn(scene: &Scenario<'_>, name: &str) -> anyhow::Result<()> {
+    until_refused(scene, name)?;
+    wait_for("the withdrawal", WITHDRAWN_WITHIN, || {
+        let pods = scene.pods(name)?;
+        Ok((pods.is_empty() || pods.iter().any(is_terminating)).then_some(()))
+    })
+    .with_context(|| scene.diagnose(name))
+}
+
 /// By itself the scheduler would place three and two members, which leaves no node with six GPUs.
 fn four_and_one(scene: &Scenario<'_>, name: &str) -> anyhow::Result<()> {
     two_nodes(scene, name, [json!({}), json!({})])?;
@@ -117,12 +131,7 @@ fn refusal(scene: &Scenario<'_>, name: &str) -> anyhow::Result<()> {
     set_hidden_selector(scene, &format!("{FABRIC}=ib"))?;
     two_nodes(scene, name, [with_fabric(), json!({})])?;
     scene.submit_with(&Gang::new(name, 2, 8), json!({"retries": {"limit": 0}}))?;
-    until_refused(scene, name)?;
-    wait_for("the withdrawal", WITHDRAWN_WITHIN, || {
-        let pods = scene.pods(name)?;
-        Ok((pods.is_empty() || pods.iter().any(is_terminating)).then_some(()))
-    })
-    .with_context(|| scene.diagnose(name))?;
+    until_withdrawn(scene, name)?;
     let workload = scene.api.until(name, &["Queued", "Failed"], TIMEOUT)?;
     let state = text(&attempts(&workload)[0]["state"]);
     ensure!(state.contains("didn't match Pod's node affinity/selector"), "the scheduler is not quoted: {state}");
@@ -134,6 +143,14 @@ fn refusal(scene: &Scenario<'_>, name: &str) -> anyhow::Result<()> {
     scene.sync()?;
     scene.cluster.add_nodes(&[node(&format!("{name}-c"), 8, with_fabric())])?;
     scene.lands(name, 2).map(drop)
+}
+
+/// The planner can't apply a selector on the completion index, so it doesn't know that one zone is too few.
+fn unplanned_rule(scene: &Scenario<'_>, name: &str) -> anyhow::Result<()> {
+    two_nodes(scene, name, [json!({}), json!({})])?;
+    scene
+        .submit(&Gang::new(name, 2, 8).anti_affinity(ZONE, json!({"batch.kubernetes.io/job-completion-index": "0"})))?;
+    until_withdrawn(scene, name)
 }
 
 fn stray_pod(scene: &Scenario<'_>, name: &str) -> anyhow::Result<()> {

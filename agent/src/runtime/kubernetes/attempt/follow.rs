@@ -127,7 +127,7 @@ impl Follower<'_> {
         let may_have_worked = self.context.was_taken_over()
             || self.began.elapsed() > FRESH_TIME
             || objects.pods.values().any(|pod| phase(pod) == "Succeeded");
-        let mut refused = refusal::refused_pods(objects);
+        let mut refused = refusal::refused_pods(objects, &self.manifests.unpinned);
         if may_have_worked {
             // The gate recreates the others.
             refused.retain(|refused| group_of(refused.pod).is_some_and(|group| !self.gang.gets_later_pods(group)));

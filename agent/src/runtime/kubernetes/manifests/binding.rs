@@ -21,10 +21,15 @@ const SCHEDULER_FIELDS: [&str; 4] = [
 
 /// Returns true if each pod of a workload is to get its planned node. That takes a plan that the scheduler will accept.
 pub(in crate::runtime::kubernetes) fn can_follow_plan(spec: &WorkloadSpec, settings: &KubernetesSettings) -> bool {
+    wants_planned_nodes(spec, settings) && !spec.has_unplanned_rules()
+}
+
+/// Returns false if the settings or the workload leave the choice of nodes to a scheduler.
+pub(super) fn wants_planned_nodes(spec: &WorkloadSpec, settings: &KubernetesSettings) -> bool {
     let mut hints = settings.pod_labels.iter().chain(&settings.pod_annotations);
     let hands_gangs_over = settings.scheduler.as_deref().is_some_and(is_other_scheduler)
         || hints.any(|(_, value)| value.contains("{gang}") || value.contains("{size}"));
-    settings.pin != Pin::Preferred && !hands_gangs_over && !is_scheduled_by_others(spec) && !spec.has_unplanned_rules()
+    settings.pin != Pin::Preferred && !hands_gangs_over && !is_scheduled_by_others(spec)
 }
 
 fn is_other_scheduler(name: &str) -> bool {

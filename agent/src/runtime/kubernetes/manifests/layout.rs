@@ -64,6 +64,8 @@ pub struct Manifests {
     pub is_given: bool,
     /// True if each pod gets its planned node.
     pub follows_plan: bool,
+    /// The placement, if its pods are not pinned only because the planner lacks some of their rules. Otherwise empty.
+    pub unpinned: Vec<GroupPlacement>,
     /// The Secrets for the attempt's tokens, which are still empty. They are created first.
     pub tokens: Vec<Manifest>,
     /// The Secret with the token of its Ray cluster, if it has one.

@@ -78,10 +78,13 @@ impl Manifests {
         let group = |pod: &Manifest| GroupName::new(pod.object["metadata"]["labels"][GROUP].as_str()?).ok();
         let guards = samples.iter().filter_map(|pod| Some((group(pod)?, guard::count_guards(&pod.object))));
         let members = order.placement.iter().map(|placement| (placement.group.clone(), placement.members()));
+        let is_unpinned =
+            !follows_plan && binding::wants_planned_nodes(&order.spec, settings) && order.spec.has_unplanned_rules();
         Ok(Manifests {
             framework,
             namespace: layout.namespace().to_owned(),
             follows_plan,
+            unpinned: if is_unpinned { order.placement.clone() } else { vec![] },
             is_given: order.spec.manifest.is_some(),
             tokens: layout.token_secrets(),
             ray_token: layout.ray_token_secret(),

@@ -65,7 +65,7 @@ fn refusal_of(prefix: &str, statuses: &[Value]) -> Option<String> {
         json!({"metadata": {"name": n.to_string(), "labels": {GROUP: "w"}, "annotations": annotations}, "status": status})
     });
     let objects = objects(&batch(1), serde_json::from_value(pods.collect()).unwrap(), Value::Null);
-    let refused = refusal::refused_pods(&objects);
+    let refused = refusal::refused_pods(&objects, &[]);
     Some(failure::message_of(&refusal::failure(refused.first()?, &refused)).to_owned())
 }
 

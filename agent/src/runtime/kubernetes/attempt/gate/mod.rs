@@ -206,7 +206,7 @@ impl Gate<'_> {
     /// when to look again.
     async fn recreate_refused(&mut self, objects: &AttemptObjects) -> Result<Duration, RequestError> {
         let settings = &self.context.shared.settings;
-        let mut refused = refused_pods(objects);
+        let mut refused = refused_pods(objects, &[]);
         refused.retain(|refused| group_of(refused.pod).is_some_and(|group| self.may_move(group)));
         let now = Instant::now();
         self.avoided.retain(|_, since| now - *since < AVOID_TIME);

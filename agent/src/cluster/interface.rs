@@ -232,6 +232,13 @@ pub enum Output {
         /// Time that removed members get to end before they are killed, in ms.
         grace_ms: u64,
     },
+    /// Give later pods of an attempt these nodes, because members have left their planned ones.
+    Relocate {
+        /// The attempt.
+        attempt: AttemptId,
+        /// All its members.
+        assignment: Assignment,
+    },
     /// Stop an attempt and ensure that it is gone. This may be repeated.
     Stop {
         /// The attempt.

@@ -21,6 +21,7 @@ impl Agent {
             let record = self.records.get_mut(&attempt).filter(|record| !record.is_final());
             let Some(launched) = record.and_then(|record| record.launched.as_mut()) else { continue };
             if self.table.move_to_pods(attempt, &mut launched.assignment.members) {
+                out.push(Output::Relocate { attempt, assignment: launched.assignment.clone() });
                 self.save_and_report_members(attempt, unix, out)?;
             }
         }

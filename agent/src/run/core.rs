@@ -174,6 +174,7 @@ impl Core {
             Output::Resize { number, order, assignment, leaving, grace_ms } => {
                 RuntimeOrder::Resize { number, order, assignment, leaving, grace_ms }
             }
+            Output::Relocate { attempt, assignment } => RuntimeOrder::Relocate(attempt, assignment),
             Output::Stop { attempt, grace_ms } => RuntimeOrder::Stop { attempt, grace_ms },
             Output::ExtendPermission { attempt, until } => RuntimeOrder::ExtendPermission { attempt, until },
             Output::Forget { attempt } => RuntimeOrder::Forget(attempt),

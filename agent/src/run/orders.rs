@@ -53,6 +53,8 @@ pub enum RuntimeOrder {
         /// The end of the permission.
         until: MonotonicMs,
     },
+    /// Gives later pods of an attempt the nodes to which its members have moved.
+    Relocate(AttemptId, Assignment),
     /// Deletes the record of an attempt.
     Forget(AttemptId),
     /// Requests a full frame from the node role in this process.
@@ -89,6 +91,12 @@ pub async fn carry_out(
             Some(RuntimeOrder::Stop { attempt, grace_ms }) => (attempt, runtime.stop(attempt, grace_ms).await),
             Some(RuntimeOrder::ExtendPermission { attempt, until }) => {
                 runtime.extend_permission(attempt, until);
+                continue;
+            }
+            Some(RuntimeOrder::Relocate(attempt, assignment)) => {
+                if let AnyRuntime::Kubernetes(runtime) = &runtime {
+                    runtime.relocate(attempt, assignment);
+                }
                 continue;
             }
             Some(RuntimeOrder::Forget(attempt)) => {

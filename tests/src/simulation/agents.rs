@@ -158,6 +158,7 @@ impl Simulation {
                     }
                     self.give_order(agent, RuntimeOrder::Resize(order, assignment, leaving, grace_ms));
                 }
+                Output::Relocate { .. } => unreachable!("only pods leave their planned nodes"),
                 Output::Stop { attempt, grace_ms } => {
                     self.judge.record_fact(self.now_us, &Fact::StopOrdered { agent, attempt });
                     let boundaries = [OrderBoundary::BeforeGiven, OrderBoundary::BeforeStop];

@@ -80,7 +80,7 @@ pub use settings::{GuardSettings, KubernetesSettings, Pin, PullPolicy};
 use super::page::{Page, PageError, gone};
 use super::tokens::TokenSource;
 use super::{Devices, FrameworkCheck, Runtime, RuntimeError, RuntimeEvent};
-use crate::cluster::{KnownAttempt, MemberAssignment};
+use crate::cluster::{Assignment, KnownAttempt, MemberAssignment};
 use crate::runtime::members;
 use api_client::ApiClient;
 use attempt::Origin;
@@ -167,6 +167,13 @@ impl KubernetesRuntime {
     /// Responds to the guards of attempts until cancelled. Only the leading agent may call it.
     pub async fn answer_guards(&self, listener: TcpListener, tasks: TaskTracker, stop: CancellationToken) {
         guards::serve(listener, self.shared.guard_leases.clone(), tasks, stop).await;
+    }
+
+    /// Takes in the real nodes of an attempt's members. Their planned room may belong to other attempts now.
+    pub fn relocate(&self, attempt: AttemptId, assignment: Assignment) {
+        if let Some(handle) = self.shared.lock_attempts().get(&attempt) {
+            handle.relocated.send_replace(Some(assignment));
+        }
     }
 
     /// Returns whether attempts can end themselves here when the cluster is cut off.

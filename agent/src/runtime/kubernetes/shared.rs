@@ -18,6 +18,7 @@ use super::pod_creation_errors::PodCreationErrors;
 use super::records::size::AttemptSize;
 use super::records::store::RecordStore;
 use super::settings::KubernetesSettings;
+use crate::cluster::Assignment;
 use crate::runtime::RuntimeEvent;
 use crate::runtime::tokens::TokenSource;
 
@@ -52,6 +53,8 @@ pub(super) struct AttemptHandle {
     pub stop: Arc<watch::Sender<Option<u64>>>,
     /// The size that was ordered last.
     pub size: Arc<watch::Sender<Option<Arc<AttemptSize>>>>,
+    /// Its members as of their last move to other nodes.
+    pub relocated: watch::Sender<Option<Assignment>>,
     /// Cancelled once a user declared the attempt gone.
     pub is_forgotten: CancellationToken,
     /// True if this version can't read the attempt's record. Then the attempt has no task, and no
@@ -63,7 +66,14 @@ impl AttemptHandle {
     pub(super) fn new(state: AttemptState) -> Self {
         let (stop, size) = (Arc::new(watch::Sender::new(None)), Arc::new(watch::Sender::new(None)));
         let is_forgotten = CancellationToken::new();
-        Self { state: Arc::new(watch::Sender::new(state)), stop, size, is_forgotten, is_left_alone: false }
+        Self {
+            state: Arc::new(watch::Sender::new(state)),
+            stop,
+            size,
+            relocated: watch::Sender::new(None),
+            is_forgotten,
+            is_left_alone: false,
+        }
     }
 }
 

@@ -21,6 +21,7 @@ const PINNED: &[Case] = &[
     ("priority class", priority_class),
     ("refusal", refusal),
     ("unplanned rule", unplanned_rule),
+    ("moved member", moved_member),
 ];
 const UNPINNED: &[Case] = &[("stray pod", stray_pod), ("stray pod with a priority class", stray_priority_class)];
 const WITHDRAWN_WITHIN: Duration = Duration::from_secs(15);
@@ -151,6 +152,26 @@ fn unplanned_rule(scene: &Scenario<'_>, name: &str) -> anyhow::Result<()> {
     scene
         .submit(&Gang::new(name, 2, 8).anti_affinity(ZONE, json!({"batch.kubernetes.io/job-completion-index": "0"})))?;
     until_withdrawn(scene, name)
+}
+
+/// A cordon moves a Job's next pod. The pods after it must stay there, because the planned node counts as free.
+fn moved_member(scene: &Scenario<'_>, name: &str) -> anyhow::Result<()> {
+    two_nodes(scene, name, [json!({}), json!({})])?;
+    let gang = Gang::new(name, 1, 8).metadata(json!({"annotations": {"testbed.tidewater.dev/runs-for": "3s"}}));
+    scene.submit_with(&gang, json!({"manifest": {"spec": {"completions": 1000}}}))?;
+    let planned = scene.plans.nodes(&scene.api.until(name, &["Running"], TIMEOUT)?)?.remove(0);
+    let cordon = |is_on: bool| scene.cluster.patch("Node", &planned, json!({"spec": {"unschedulable": is_on}}));
+    let until_elsewhere = |count: usize| {
+        wait_for("pods on the other node", TIMEOUT, || {
+            let nodes = scene.pods(name)?.into_iter().map(|mut pod| pod["spec"]["nodeName"].take());
+            Ok(Some(nodes.filter(|node| node.is_string() && *node != planned).count()).filter(|found| *found >= count))
+        })
+        .with_context(|| scene.diagnose(name))
+    };
+    cordon(true)?;
+    let moved = until_elsewhere(1)?;
+    cordon(false)?;
+    until_elsewhere(moved + 2).map(drop)
 }
 
 fn stray_pod(scene: &Scenario<'_>, name: &str) -> anyhow::Result<()> {

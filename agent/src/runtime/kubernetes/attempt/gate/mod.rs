@@ -26,6 +26,7 @@ use super::super::ownership::retain_own_pods;
 use super::super::pods::{group_of, has_ended, has_gate, is_terminating, name_of, node_of};
 use super::super::refusal::{RefusalClock, RefusedPod, refused_pods};
 use super::context::AttemptContext;
+use crate::cluster::Assignment;
 use crate::kube::Backoff;
 use releases::Releases;
 use surplus::Surplus;
@@ -134,13 +135,30 @@ impl Gate<'_> {
                 sleep(LIST_INTERVAL).await;
             }
         }
-        let size = context.shared.records.get(context.attempt).and_then(|record| record.size);
-        let resized = size.map(|size| size.applied_to(self.order));
-        for placement in &resized.as_ref().unwrap_or(self.order).placement {
+        for placement in &self.placement() {
             self.admit(placement, &objects);
         }
         self.releases.send(context.api(), &self.pods()).await?;
         Ok(pause)
+    }
+
+    /// Returns the members of the recorded size, on the nodes where their room is kept.
+    fn placement(&self) -> Vec<GroupPlacement> {
+        let size = self.context.shared.records.get(self.context.attempt).and_then(|record| record.size);
+        let relocated = self.context.handle.relocated.borrow();
+        let Some(mut members) = size.map(|size| size.members) else {
+            // A move may already include members whose resize is not recorded yet.
+            let moved = relocated.as_ref().filter(|_| self.context.handle.size.borrow().is_none());
+            return moved.map_or_else(|| self.order.placement.clone(), |moved| moved.placement(self.order));
+        };
+        let moved = relocated.iter().flat_map(|moved| &moved.members);
+        let nodes: BTreeMap<_, _> = moved.map(|member| ((member.group.clone(), member.rank), &member.node)).collect();
+        for member in &mut members {
+            if let Some(node) = nodes.get(&(member.group.clone(), member.rank)) {
+                member.node.clone_from(node);
+            }
+        }
+        Assignment { members }.placement(self.order)
     }
 
     fn pods(&self) -> Api<Pod> {

@@ -39,6 +39,7 @@ pub async fn refusals(binaries: Arc<Binaries>) -> anyhow::Result<()> {
     let client = plane.client();
     Box::pin(refused_gang_is_withdrawn_and_evicts_nobody(&client)).await.context("withdrawal")?;
     Box::pin(refused_completion_is_recreated(&client)).await.context("later completion")?;
+    Box::pin(pinned_job_outlasts_a_cordon(&client)).await.context("pin")?;
     plane.stop();
     Ok(())
 }
@@ -229,5 +230,18 @@ async fn refused_completion_is_recreated(client: &Client) -> anyhow::Result<()> 
     ensure!(end == AttemptState::Succeeded, "{end:?}");
     let said = format!("{:?}", gang.running.said);
     ensure!(said.contains("untolerated taint"), "{said}");
+    Ok(())
+}
+
+async fn pinned_job_outlasts_a_cordon(client: &Client) -> anyhow::Result<()> {
+    let mut gang = planned(client, 7, 4, [1, 1]).await?;
+    gang.settings = settings_of(7, &[("runs-for", "5s")])?;
+    hand_in(&mut gang, 4, json!({}))?;
+    gang.order.spec.placement.pin = true;
+    gang.run().await?;
+    let cordon = Patch::Merge(json!({"spec": {"unschedulable": true}}));
+    gang.nodes().patch(&gang.node(0), &Default::default(), &cordon).await?;
+    let end = gang.running.end(gang.order.attempt).await?;
+    ensure!(end == AttemptState::Succeeded, "{end:?}");
     Ok(())
 }

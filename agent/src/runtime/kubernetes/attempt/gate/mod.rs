@@ -194,7 +194,11 @@ impl Gate<'_> {
 
     /// Returns true if pods of a group may use other nodes when theirs can't take them.
     fn may_move(&self, group: &str) -> bool {
-        self.gang.gets_later_pods(group) && !self.context.shared.settings.requires_planned_nodes(&self.order.spec)
+        // Where the planned nodes are required, the template allows no others.
+        let has_several = |placement: &GroupPlacement| placement.group.as_str() == group && placement.nodes.len() > 1;
+        self.gang.gets_later_pods(group)
+            && (!self.context.shared.settings.requires_planned_nodes(&self.order.spec)
+                || self.order.placement.iter().any(has_several))
     }
 
     /// Chooses the pods of a group to release.

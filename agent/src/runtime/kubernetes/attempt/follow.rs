@@ -109,7 +109,13 @@ impl Follower<'_> {
             pause = pause.min(self.check_refusals(&objects)?);
         }
         match progress {
-            Progress::Ended(failure) => return Err(evidence.judge(&failure)),
+            Progress::Ended(failure) => {
+                // A Job can't replace a pod that its kubelet has rejected, but the next attempt can avoid that node.
+                let mut rejected = refusal::refused_pods(&objects, &[]);
+                rejected.retain(|pod| self.gang.is_batch && pod.is_final());
+                let refusal = rejected.first().map(|first| refusal::failure(first, &rejected).into());
+                return Err(refusal.unwrap_or_else(|| evidence.judge(&failure)));
+            }
             Progress::Running if !self.was_up => match guards_without_lease(context, self.manifests, &objects) {
                 Some(waiting_for) => {
                     context.report_waiting(waiting_for).await;

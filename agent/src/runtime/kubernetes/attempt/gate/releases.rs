@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
 use k8s_openapi::api::core::v1::Pod;
 use kube::Api;
 use kube::api::{Patch, PatchParams};
@@ -20,6 +20,9 @@ use super::super::super::pods::name_of;
 
 /// How long the watch may take to show a release before it is sent again. A restore of etcd may have undone it.
 const RESEND_TIME: Duration = Duration::from_secs(30);
+
+/// The most patches of one attempt that are under way, so that a large gang does not hold up other launches.
+const AT_ONCE: usize = 16;
 
 /// Releases by the name of their pod.
 #[derive(Default)]
@@ -68,7 +71,7 @@ impl Releases {
         let now = Instant::now();
         let due = self.0.iter_mut().filter(|(_, release)| release.send_at <= now);
         let requests: Vec<_> = due.map(|(name, release)| release.send(api, pods, name)).collect();
-        join_all(requests).await.into_iter().collect()
+        stream::iter(requests).buffer_unordered(AT_ONCE).collect::<Vec<_>>().await.into_iter().collect()
     }
 }
 

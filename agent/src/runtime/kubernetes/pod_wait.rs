@@ -118,7 +118,8 @@ fn for_scheduler(pod: &Pod) -> Option<PodWait> {
     };
     let message = condition.message.as_deref().or(condition.reason.as_deref()).unwrap_or_default();
     let limit = (!was_gated(pod)).then(|| Limit::of_class(Patience::Error, FailureClass::Capacity));
-    Some(PodWait::new(format!("a node for pod {name}: {message}"), limit))
+    let gates: String = gates(pod).iter().map(|gate| format!(" ({})", gate.name)).collect();
+    Some(PodWait::new(format!("a node for pod {name}: {message}{gates}"), limit))
 }
 
 /// Returns the wait of a pod with containers that have exited and others that run. Kubernetes calls it running.

@@ -94,7 +94,10 @@ pub(super) fn failure(first: &RefusedPod<'_>, all: &[RefusedPod<'_>]) -> Attempt
         length += node.len() + ", ".len();
         length <= MAX_NODES_TEXT
     });
-    Refusal { nodes: names.filter_map(|node| NodeName::new(node).ok()).collect() }.failure(first.message)
+    // The rest of the scheduler's message only says that it could not make room either.
+    let ends = [". no new claims to deallocate", ". preemption: "].map(|tail| first.message.find(tail));
+    let reason = &first.message[..ends.into_iter().flatten().min().unwrap_or(first.message.len())];
+    Refusal { nodes: names.filter_map(|node| NodeName::new(node).ok()).collect() }.failure(reason)
 }
 
 /// Measures how long pods have been refused.

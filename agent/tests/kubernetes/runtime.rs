@@ -305,7 +305,8 @@ async fn a_quota_of_jobs(client: &Client) -> anyhow::Result<()> {
 async fn a_quota_of_pods(client: &Client) -> anyhow::Result<()> {
     let order = order(13, "onepod", 3, 0)?;
     limit(client, "onepod", json!({"pods": "1"})).await?;
-    let patience = Duration::from_secs(6);
+    // The one pod that starts must not hold its node for this long.
+    let patience = Duration::from_secs(3600);
     let settings = KubernetesSettings { start_patience: patience, ..settings(&[("runs-for", "600s")]) };
     let mut running = Running::new(client.clone(), settings);
     running.runtime.recover().await?;

@@ -393,9 +393,11 @@ impl Scenario<'_> {
             let told = self.tidewater(&["why", "batch", "--namespace", "crowded"])?;
             Ok(told.contains("exceeded quota").then_some(()))
         })?;
-        self.one("pods", "crowded")?;
         // Simulated nodes have no kubelet with a log. The request is enough here.
-        let _ = self.api.growing_log("crowded", "batch");
+        self.until("a request for a log", || {
+            let _ = self.api.growing_log("crowded", "batch");
+            Ok(self.used()?.iter().any(|(right, _)| right.resource == "pods/log").then_some(()))
+        })?;
         let ray = self.one("rayjobs.ray.io", "fresh")?;
         // As KubeRay would create it.
         let cluster = json!({

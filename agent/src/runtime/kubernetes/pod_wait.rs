@@ -15,6 +15,8 @@ use crate::kube::NodeHealth;
 /// How long a wait may last, shortest first. The settings have the times.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Patience {
+    /// A quota has room for only a part of a new gang, and that part has started.
+    PartialStart,
     /// The attempt is very unlikely to get on.
     Brief,
     /// Kubernetes reports an error, and keeps trying.

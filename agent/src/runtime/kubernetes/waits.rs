@@ -177,3 +177,15 @@ pub(super) fn lift_needless_limits(waits: &mut [Wait], gang: &Gang, objects: &At
         }
     }
 }
+
+/// Shortens the wait for pods that a quota rejects, if the gang needs them and others already hold their nodes.
+pub(super) fn limit_partial_start(waits: &mut [Wait], gang: &Gang, objects: &AttemptObjects) {
+    for wait in waits.iter_mut().filter(|wait| matches!(wait.subject, Subject::MissingPods(_))) {
+        if let Some(Limit { patience, blame: Blame::Class(FailureClass::Capacity), .. }) = &mut wait.limit
+            && gang.role(&wait.group) != MemberRole::Dispensable
+            && objects.pods.values().any(|pod| node_of(pod).is_some())
+        {
+            *patience = Patience::PartialStart;
+        }
+    }
+}

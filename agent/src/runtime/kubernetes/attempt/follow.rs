@@ -128,13 +128,18 @@ impl Follower<'_> {
         Ok(pause.min(self.wait(&evidence).await?))
     }
 
+    /// Returns true if withdrawing the gang could lose work.
+    fn may_have_worked(&self, objects: &AttemptObjects) -> bool {
+        self.was_up
+            || self.context.was_taken_over()
+            || self.began.elapsed() > FRESH_TIME
+            || objects.pods.values().any(|pod| phase(pod) == "Succeeded")
+    }
+
     /// Returns the time until a refused member ends the attempt. The error is the verdict once one does.
     fn check_refusals(&mut self, objects: &AttemptObjects) -> Result<Duration, Verdict> {
-        let may_have_worked = self.context.was_taken_over()
-            || self.began.elapsed() > FRESH_TIME
-            || objects.pods.values().any(|pod| phase(pod) == "Succeeded");
         let mut refused = refusal::refused_pods(objects, &self.manifests.unpinned);
-        if may_have_worked {
+        if self.may_have_worked(objects) {
             // The gate recreates the others.
             refused.retain(|refused| group_of(refused.pod).is_some_and(|group| !self.gang.gets_later_pods(group)));
         }
@@ -202,6 +207,9 @@ impl Follower<'_> {
             waits::retain_later_waits(&mut waits);
         }
         self.obstacles.explain(context, self.manifests, evidence.objects, &mut waits).await;
+        if !self.may_have_worked(evidence.objects) {
+            waits::limit_partial_start(&mut waits, self.gang, evidence.objects);
+        }
         // An attempt that was taken over may have been running for days.
         if self.was_up || context.was_taken_over() {
             waits::lift_needless_limits(&mut waits, self.gang, evidence.objects);

@@ -103,6 +103,7 @@ fn is_missing_object(wait: &Wait) -> bool {
 
 fn duration_of(patience: Patience, settings: &KubernetesSettings) -> Duration {
     match patience {
+        Patience::PartialStart => settings.refusal_patience(),
         Patience::Brief => settings.start_patience.min(BRIEF_PATIENCE),
         Patience::Error => settings.start_patience,
         Patience::Controller => settings.controller_patience,

@@ -56,6 +56,8 @@ enum Name {
     Quality,
     /// Gangs on 200 simulated nodes through the real scheduler, compared with plain Jobs
     Landing,
+    /// The cost of scheduling gates alone, as in dispatch and start-latency
+    Gates,
     /// An agent with 5,000 Kubernetes nodes and 100,000 pods
     AgentScale,
     /// Jobs per second in three API servers, compared with a plain client
@@ -111,6 +113,7 @@ fn main() -> ExitCode {
         Name::Plan => plan::run(args.quick),
         Name::Decide => decide::run(args.quick),
         Name::Quality => quality::run(args.quick, args.save),
+        Name::Gates => landing::gates::run(args.quick),
         Name::Landing => landing::run(args.quick),
         Name::AgentScale => agent_scale::run(args.quick),
         Name::Dispatch => dispatch::run(args.quick),

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use serde_json::json;
 use testbed::ControlPlane;
 
@@ -12,13 +12,25 @@ use super::cluster::{self, Starts};
 use super::gangs::Gang;
 use crate::clients::tidewater::Submitter;
 use crate::federation::Federation;
-use crate::result::{Figures, quantile, round};
+use crate::result::{Figures, load_average, quantile, round, table};
 
 const MEMBERS: usize = 4;
 /// The prefix of each side's keys, and its agent's arguments.
 const SIDES: [(&str, &[&str]); 2] = [("gated", &[]), ("ungated", &["--pin", "preferred"])];
 /// Lets the controllers finish one round before the other side begins.
 const PAUSE: Duration = Duration::from_millis(500);
+
+/// Runs both measurements without the long benchmarks that they belong to.
+pub fn run(quick: bool) -> Result<Figures> {
+    let program = crate::built::tidewater()?;
+    let folder = tempfile::tempdir_in(program.parent().context("the program has no folder")?)?;
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+    let json = [("load_before".to_owned(), json!(round(load_average())))].into_iter().collect();
+    let mut figures = Figures { table: table(&["", "per second, or p50 ms", "p90 ms"]), json };
+    runtime.block_on(add_rate(&mut figures, &program, &folder.path().join("rate"), quick))?;
+    runtime.block_on(add_latency(&mut figures, &program, &folder.path().join("latency"), quick))?;
+    Ok(figures)
+}
 
 /// Adds the gangs that start per second.
 pub async fn add_rate(figures: &mut Figures, program: &Path, folder: &Path, quick: bool) -> Result<()> {

@@ -17,7 +17,7 @@ fn quick() -> Settings {
 #[tokio::test]
 async fn submit_is_idempotent_by_uid() {
     let core = Core::start();
-    let api = serve(&core, quick()).await;
+    let api = serve(&core, Settings::default()).await;
     let first = api.post_yaml(&batch("a", 1, 0)).await;
     assert_eq!(first.code, 201, "{}", first.body);
     let object = first.json();
@@ -38,7 +38,7 @@ async fn submit_is_idempotent_by_uid() {
 #[tokio::test]
 async fn fetched_json_can_be_resubmitted() {
     let core = Core::start();
-    let api = serve(&core, quick()).await;
+    let api = serve(&core, Settings::default()).await;
     api.post_yaml(&batch("a", 2, 0)).await;
     let got = api.get(&format!("{WORKLOADS}/a")).await.body;
     let posted = api.ask("POST", WORKLOADS, &[JSON], &got).await;
@@ -48,7 +48,7 @@ async fn fetched_json_can_be_resubmitted() {
 #[tokio::test]
 async fn bad_bodies_get_specific_status_codes() {
     let core = Core::start();
-    let api = serve(&core, quick()).await;
+    let api = serve(&core, Settings::default()).await;
     let bad = |from: &str, to: &str| {
         let text = batch("a", 1, 0);
         assert!(text.contains(from));
@@ -73,7 +73,7 @@ async fn bad_bodies_get_specific_status_codes() {
 #[tokio::test]
 async fn invalid_spec_reports_every_field_error() {
     let core = Core::start();
-    let api = serve(&core, quick()).await;
+    let api = serve(&core, Settings::default()).await;
     let text = batch("a", 1, 0).replace("count: 1, cpu: 1", "count: 0, cpu: 0");
     let answer = api.post_yaml(&text).await;
     let message = answer.failure(422, "Invalid");
@@ -87,7 +87,7 @@ async fn invalid_spec_reports_every_field_error() {
 #[tokio::test]
 async fn control_plane_namespaces_reject_workloads() {
     let core = Core::start();
-    let api = serve(&core, quick()).await;
+    let api = serve(&core, Settings::default()).await;
     for (namespace, code) in [("tidewater", 422), ("tidewater-nodes", 422), ("kube-system", 422), ("tidewater-ml", 201)]
     {
         let path = format!("/apis/tidewater.dev/v1/namespaces/{namespace}/workloads");
@@ -101,7 +101,7 @@ async fn control_plane_namespaces_reject_workloads() {
 async fn unschedulable_workload_is_accepted_with_warning() {
     let core = Core::start();
     core.join(info("eu-1", "eu-west", &["H100"]), vec![node("n-1", Some("H100"), 8)]).await;
-    let api = serve(&core, quick()).await;
+    let api = serve(&core, Settings::default()).await;
     let answer = api.post_yaml(&batch("big", 4, 8)).await;
     assert_eq!(answer.code, 201);
     let warnings: Vec<_> = answer.headers.iter().filter(|(name, _)| name == "warning").collect();
@@ -114,7 +114,7 @@ async fn unschedulable_workload_is_accepted_with_warning() {
 #[tokio::test]
 async fn missing_resources_return_not_found() {
     let core = Core::start();
-    let api = serve(&core, quick()).await;
+    let api = serve(&core, Settings::default()).await;
     let none = format!("{WORKLOADS}/none");
     let message = api.get(&none).await.failure(404, "NotFound");
     assert!(message.contains("default/none"), "{message}");
@@ -133,7 +133,7 @@ async fn missing_resources_return_not_found() {
 #[tokio::test]
 async fn list_covers_one_or_all_namespaces() {
     let core = Core::start();
-    let api = serve(&core, quick()).await;
+    let api = serve(&core, Settings::default()).await;
     api.post_yaml(&batch("a", 1, 0)).await;
     let other = WORKLOADS.replace("default", "other");
     api.ask("POST", &other, &[YAML], &batch("b", 1, 0)).await;
@@ -156,7 +156,7 @@ async fn list_covers_one_or_all_namespaces() {
 async fn a_workload_shows_attempt_timeline_and_end() {
     let core = Core::start();
     core.join(info("eu-1", "eu-west", &["H100"]), vec![node("n-1", Some("H100"), 8)]).await;
-    let api = serve(&core, quick()).await;
+    let api = serve(&core, Settings::default()).await;
     api.post_yaml(&batch("a", 1, 8)).await;
     assert_eq!(core.place().await, 1);
     core.report("default/a", AttemptState::Accepted).await;
@@ -176,7 +176,7 @@ async fn a_workload_shows_attempt_timeline_and_end() {
 async fn leader_and_follower_explain_queued_workload() {
     let core = Core::start();
     core.join(info("eu-1", "eu-west", &["H100"]), vec![node("n-1", Some("H100"), 8)]).await;
-    let api = serve(&core, quick()).await;
+    let api = serve(&core, Settings::default()).await;
     api.post_yaml(&batch("first", 1, 8)).await;
     core.place().await;
     api.post_yaml(&batch("second", 1, 8)).await;
@@ -196,7 +196,7 @@ async fn leader_and_follower_explain_queued_workload() {
 async fn forecast_and_whatif_predict_without_side_effects() {
     let core = Core::start();
     core.join(info("eu-1", "eu-west", &["H100"]), vec![node("n-1", Some("H100"), 8)]).await;
-    let api = serve(&core, quick()).await;
+    let api = serve(&core, Settings::default()).await;
     let lasts = |name: &str| batch(name, 1, 8) + "  expectedDuration: 1h\n";
     api.post_yaml(&lasts("first")).await;
     core.place().await;
@@ -225,7 +225,7 @@ async fn forecast_and_whatif_predict_without_side_effects() {
 async fn dependencies_are_shown_and_cycles_rejected() {
     let core = Core::start();
     core.join(info("eu-1", "eu-west", &["H100"]), vec![node("n-1", Some("H100"), 8)]).await;
-    let api = serve(&core, quick()).await;
+    let api = serve(&core, Settings::default()).await;
     let after = |name: &str, other: &str| {
         batch(name, 1, 0).replace("spec:\n", &format!("spec:\n  dependsOn: [{{workload: {other}}}]\n"))
     };
@@ -248,7 +248,7 @@ async fn dependencies_are_shown_and_cycles_rejected() {
 #[tokio::test]
 async fn cancel_ends_and_delete_removes() {
     let core = Core::start();
-    let api = serve(&core, quick()).await;
+    let api = serve(&core, Settings::default()).await;
     api.post_yaml(&batch("a", 1, 0)).await;
     let cancelled = api.ask("POST", &format!("{WORKLOADS}/a/cancel"), &[], "").await;
     assert_eq!(cancelled.code, 200);
@@ -263,7 +263,7 @@ async fn cancel_ends_and_delete_removes() {
 async fn name_conflict_reports_pending_deletion() {
     let core = Core::start();
     core.join(info("eu-1", "eu-west", &["H100"]), vec![node("n-1", Some("H100"), 8)]).await;
-    let api = serve(&core, quick()).await;
+    let api = serve(&core, Settings::default()).await;
     api.post_yaml(&batch("a", 1, 0)).await;
     assert_eq!(core.place().await, 1);
     let taken = api.post_yaml(&batch("a", 1, 0)).await.failure(409, "AlreadyExists");
@@ -369,7 +369,7 @@ async fn forget_requires_unobservable_attempt_and_records_reason() {
 #[tokio::test]
 async fn state_rejection_names_workload() {
     let core = Core::start();
-    let api = serve(&core, quick()).await;
+    let api = serve(&core, Settings::default()).await;
     let elsewhere = batch("a", 1, 0).replace("spec:\n", "spec:\n  pool: research\n");
     let message = api.post_yaml(&elsewhere).await.failure(422, "Invalid");
     assert_eq!(message, "Workload \"default/a\" is invalid: spec.pool: there is no pool research");

@@ -86,7 +86,9 @@ async fn a_pod_that_is_deleted_with_its_node_may_still_run(client: &Client) -> a
 }
 
 async fn a_user_can_say_that_it_is_gone(client: &Client) -> anyhow::Result<()> {
-    let order = order(62, "forgotten", 1, 0)?;
+    let mut order = order(62, "forgotten", 1, 0)?;
+    // The case before has deleted the first node.
+    order.placement[0].nodes[0].node = "gpu-1".parse()?;
     let mut running = Running::new(client.clone(), settings(&[("runs-for", "600s")]));
     lose_pod(client, &mut running, &order).await?;
     running.until(order.attempt, "it may still run", is_unconfirmed).await?;

@@ -1,6 +1,6 @@
 //! A complete control plane with simulated kubelets, and the pods that run in it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
@@ -64,7 +64,11 @@ pub fn is_decided(pod: &Pod) -> bool {
 }
 
 /// A watch of pods that begin to run.
-pub struct Starts(LocalBoxStream<'static, kube::Result<WatchEvent<Pod>>>);
+pub struct Starts {
+    pods: Api<Pod>,
+    running: WatchParams,
+    events: LocalBoxStream<'static, kube::Result<WatchEvent<Pod>>>,
+}
 
 impl Starts {
     /// Watches the pods of these gangs.
@@ -72,15 +76,22 @@ impl Starts {
         let running =
             WatchParams::default().fields("status.phase=Running").labels(&format!("app in ({})", gangs.join(",")));
         let pods = Api::<Pod>::namespaced(plane.client(), NAMESPACE);
-        Ok(Self(pods.watch(&running, "0").await?.boxed_local()))
+        let events = pods.watch(&running, "0").await?.boxed_local();
+        Ok(Self { pods, running, events })
     }
 
     /// Waits until this many pods run.
-    pub async fn until(mut self, mut pods: usize) -> Result<()> {
-        while pods > 0 {
-            let event = tokio::time::timeout(TIMEOUT, self.0.try_next()).await;
-            let event = event.with_context(|| format!("{pods} pods have not started"))??;
-            pods -= usize::from(matches!(event.context("the watch of pods has ended")?, WatchEvent::Added(_)));
+    pub async fn until(mut self, pods: usize) -> Result<()> {
+        let deadline = tokio::time::Instant::now() + TIMEOUT;
+        let mut started = BTreeSet::new();
+        while started.len() < pods {
+            let event = tokio::time::timeout_at(deadline, self.events.try_next()).await;
+            match event.with_context(|| format!("only {} of {pods} pods have started", started.len()))?? {
+                Some(WatchEvent::Added(pod)) => drop(started.insert(pod.name_any())),
+                Some(_) => {}
+                // The API server may end a watch at any time. A new one begins with the pods that already run.
+                None => self.events = self.pods.watch(&self.running, "0").await?.boxed_local(),
+            }
         }
         Ok(())
     }

@@ -9,7 +9,10 @@ pub enum Lane {
     /// Tests that mostly wait for processes, containers, the network or time limits. Each program runs several at once,
     /// many with a control plane of their own, so a second such lane would starve them all.
     Waiting,
-    /// CPU-bound tests. They have the lowest priority, and use the remaining CPU time.
+    /// Short tests that may use real timers. They begin after the build.
+    Timed,
+    /// Tests that run in simulated time. They have the lowest priority and use the remaining CPU time, so they may
+    /// stall for many seconds.
     CpuBound,
 }
 
@@ -28,9 +31,16 @@ pub fn runs(program: &str) -> Vec<(Lane, Vec<&'static str>)> {
         "agent/kubernetes" | "agent/runtime_recover" | "testbed/kubernetes" | "tests/browser" | "xtask/kubernetes" => {
             Lane::Waiting
         }
-        _ => Lane::CpuBound,
+        "tests/simulation" | "tests/simulation_kubernetes" => Lane::CpuBound,
+        _ if matches!(program.split('/').next(), Some("engine" | "replay")) => Lane::CpuBound,
+        _ => Lane::Timed,
     };
     vec![(lane, vec![])]
+}
+
+/// Returns the lane of a run in `tests/run`. Timed tests follow the waiting ones, so that they don't compete.
+pub fn complete(lane: Lane) -> Lane {
+    if lane == Lane::Timed { Lane::Waiting } else { lane }
 }
 
 /// Returns the lane of a run in `tests/run --quick`, or `None` if it needs other programs or takes minutes.
@@ -39,6 +49,6 @@ pub fn quick(program: &str, lane: Lane) -> Option<Lane> {
         "tests/simulation" | "tests/simulation_kubernetes" => None,
         // These wait for much of their time, and no other lane keeps the cores busy here.
         "agent/runtime_batch" | "api/all" | "cli/cli" | "pod-guard/pod" | "tests/nvml" => Some(Lane::Waiting),
-        _ => (lane == Lane::CpuBound).then_some(lane),
+        _ => matches!(lane, Lane::Timed | Lane::CpuBound).then_some(Lane::CpuBound),
     }
 }

@@ -3,7 +3,7 @@
 //! Its input is the output of `cargo test --no-run --message-format=json`. Cargo would run the
 //! programs one after the other, once all are built. Since tests on real processes mostly wait, they
 //! run in parallel lanes here, and begin during the build. CPU-bound tests run in another lane
-//! with the lowest priority. `--quick` selects the short ones of these.
+//! with the lowest priority. `--quick` selects the short tests.
 
 mod lanes;
 mod output;
@@ -25,7 +25,8 @@ fn main() -> anyhow::Result<ExitCode> {
     let report = thread::spawn(|| Report::of(received));
     let mut lanes: BTreeMap<Lane, Sender<Program>> = BTreeMap::new();
     let built = program::as_built(std::io::stdin().lock(), |program| {
-        let lane = if quick_only { lanes::quick(&program.name, program.lane) } else { Some(program.lane) };
+        let lane =
+            if quick_only { lanes::quick(&program.name, program.lane) } else { Some(lanes::complete(program.lane)) };
         let Some(lane) = lane else { return };
         let lane = lanes.entry(lane).or_insert_with(|| {
             let (lane, programs) = channel();

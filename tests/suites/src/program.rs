@@ -50,19 +50,22 @@ const PRODUCT: &str = "tidewater";
 const NEEDED: [(&str, &str); 3] = [("agent", "tidewater-guard"), ("tests", "fake_nvml"), ("xtask", "xtask")];
 
 /// Reads cargo's messages while it builds, and calls `start` with each test program that can run.
-/// CPU-bound programs wait for the end of the build, which needs the CPU too.
+/// Timed and CPU-bound programs wait for the end of the build, which needs the CPU too.
 ///
 /// # Errors
 /// The messages can't be parsed, or the build has failed.
 pub fn as_built(messages: impl BufRead, mut start: impl FnMut(Program)) -> anyhow::Result<()> {
-    let (mut waiting, mut cpu_bound, mut built) = (vec![], vec![], BTreeSet::new());
+    let (mut waiting, mut after_build, mut built) = (vec![], vec![], BTreeSet::new());
     for line in messages.lines() {
         let message: Value = serde_json::from_str(&line?).context("standard input is not what cargo prints as JSON")?;
         anyhow::ensure!(message["success"] != false, "the build has failed");
         match (message["profile"]["test"].as_bool(), message["executable"].as_str()) {
             (Some(true), Some(path)) => {
                 for program in Program::runs(&message, path).with_context(|| format!("cargo's message about {path}"))? {
-                    if program.lane == Lane::CpuBound { &mut cpu_bound } else { &mut waiting }.push(program);
+                    match program.lane {
+                        Lane::Heavy | Lane::Waiting => waiting.push(program),
+                        Lane::Timed | Lane::CpuBound => after_build.push(program),
+                    }
                 }
             }
             // A program and its package's library may have the same name.
@@ -73,7 +76,7 @@ pub fn as_built(messages: impl BufRead, mut start: impl FnMut(Program)) -> anyho
         }
         waiting.extract_if(.., |program| program.needs().all(|name| built.contains(name))).for_each(&mut start);
     }
-    waiting.into_iter().chain(cpu_bound).for_each(start);
+    waiting.into_iter().chain(after_build).for_each(start);
     Ok(())
 }
 
@@ -110,7 +113,7 @@ impl Program {
     fn start(&self) -> io::Result<(Child, PipeReader)> {
         let (reader, writer) = io::pipe()?;
         let mut command = match self.lane {
-            Lane::Heavy | Lane::Waiting => Command::new(&self.path),
+            Lane::Heavy | Lane::Waiting | Lane::Timed => Command::new(&self.path),
             Lane::CpuBound => {
                 let mut nice = Command::new("nice");
                 nice.args(["-n", "19"]).arg(&self.path);

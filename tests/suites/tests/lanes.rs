@@ -120,3 +120,14 @@ fn quick_run_omits_servers_and_simulations() {
         run_with(&["--quick"], &programs.map(|(package, target)| program(dir.path(), package, target, GOOD)));
     assert!(report.contains("engine/all: 2 passed") && report.contains("--- 2 tests passed"), "{report}");
 }
+
+#[test]
+fn tests_with_timers_keep_their_priority() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let script = format!("nice >niceness; {GOOD}");
+    let programs = [("tests", "browser"), ("pod-guard", "pod"), ("engine", "all")];
+    run(&programs.map(|(package, target)| program(dir.path(), package, target, &script)));
+    let niceness = |package| std::fs::read_to_string(dir.path().join(package).join("niceness")).expect("written");
+    assert_eq!(niceness("pod-guard"), niceness("tests"));
+    assert_eq!(niceness("engine"), "19\n");
+}

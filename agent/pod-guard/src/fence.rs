@@ -84,8 +84,17 @@ impl Fence {
     /// Returns the time of the next request or of the deadline, whichever is first.
     pub fn next(&self) -> u64 {
         let ask = self.asked.map_or(self.created, |asked| asked.saturating_add(self.interval()));
-        let end = self.until.unwrap_or_else(|| self.created.saturating_add(self.limit_ms));
-        ask.min(end)
+        ask.min(self.deadline())
+    }
+
+    /// Returns the time for SIGKILL. The coordinator counts the grace period from the deadline, so a
+    /// guard that notices the expiry late must not extend it.
+    pub fn grace_end(&self) -> u64 {
+        self.deadline().saturating_add(GRACE_MS)
+    }
+
+    fn deadline(&self) -> u64 {
+        self.until.unwrap_or_else(|| self.created.saturating_add(self.limit_ms))
     }
 }
 
@@ -101,6 +110,7 @@ mod tests {
         fence.grant(1_000, 50_000);
         assert_eq!(fence.permission(50_999), Permission::Granted);
         assert_eq!(fence.permission(51_000), Permission::Over);
+        assert_eq!(fence.grace_end(), 61_000);
     }
 
     #[test]

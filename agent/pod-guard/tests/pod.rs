@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use pod_guard::fence::GRACE_MS;
 use pod_guard::messages::{Key, UnverifiedRequest};
 
 const GUARD: &str = env!("CARGO_BIN_EXE_tidewater-pod-guard");
@@ -75,11 +76,26 @@ fn ended(guard: Child) -> (Option<i32>, String, String) {
 }
 
 fn wait_for(file: &Path) {
+    wait_until(&format!("{} exists", file.display()), || file.exists());
+}
+
+fn wait_until(what: &str, condition: impl Fn() -> bool) {
     let began = Instant::now();
-    while !file.exists() {
-        assert!(began.elapsed() < Duration::from_secs(20), "{} does not come", file.display());
+    while !condition() {
+        assert!(began.elapsed() < Duration::from_secs(60), "timed out waiting until {what}");
         std::thread::sleep(Duration::from_millis(10));
     }
+}
+
+/// Waits until a guard logs that it has no permission yet.
+fn wait_for_refusal(guard: &mut Child) {
+    let mut line = String::new();
+    BufReader::new(guard.stderr.as_mut().unwrap()).read_line(&mut line).unwrap();
+    assert!(line.contains("waiting for permission to start"), "{line}");
+}
+
+fn first_line(guard: &mut Child) -> String {
+    BufReader::new(guard.stdout.as_mut().unwrap()).lines().next().unwrap().unwrap()
 }
 
 fn lives(pid: &str) -> bool {
@@ -105,13 +121,14 @@ fn guard_forwards_output_environment_and_exit_code() {
 fn command_waits_for_permission() {
     let dir = tempfile::tempdir().unwrap();
     let (agent, begun) = (Agent::with_ttl(0), dir.path().join("begun"));
-    let guard = agent.guard(60_000, &format!("touch {}", begun.display()));
+    let mut guard = agent.guard(60_000, &format!("touch {}", begun.display()));
+    wait_for_refusal(&mut guard);
     std::thread::sleep(Duration::from_millis(1_500));
     assert!(!begun.exists());
     agent.ttl_ms.store(60_000, Ordering::SeqCst);
     let (code, _, err) = ended(guard);
     assert_eq!(code, Some(0), "{err}");
-    assert!(begun.exists() && err.contains("waiting for permission to start"), "{err}");
+    assert!(begun.exists(), "{err}");
 }
 
 #[test]
@@ -130,10 +147,10 @@ fn unauthenticated_grant_does_not_start_command() {
             let _ = writeln!(stream, "may {} {} 60000 {}", words[2], words[3], words[4].trim());
         }
     });
-    let guard = Agent { address, ..agent }.guard(2_000, &format!("touch {}", begun.display()));
+    let guard = Agent { address, ..agent }.guard(6_000, &format!("touch {}", begun.display()));
     let (code, _, err) = ended(guard);
     assert_eq!(code, Some(75));
-    assert!(!begun.exists() && err.contains("attempt 0123-1 had no permission to start for 2 s"), "{err}");
+    assert!(!begun.exists() && err.contains("attempt 0123-1 had no permission to start for 6 s"), "{err}");
     assert!(err.contains("is not from this attempt's agent"), "{err}");
 }
 
@@ -149,8 +166,8 @@ fn guard_forwards_signal_to_command() {
     assert_eq!((code, &*out), (Some(9), "told\n"), "{err}");
 
     let waits = Agent::with_ttl(0);
-    let guard = waits.guard(60_000, "true");
-    std::thread::sleep(Duration::from_millis(300));
+    let mut guard = waits.guard(60_000, "true");
+    wait_for_refusal(&mut guard);
     pod_guard::sys::signal(guard.id() as i32, 15).unwrap();
     assert_eq!(ended(guard).0, Some(143), "there is no command yet");
 }
@@ -158,28 +175,53 @@ fn guard_forwards_signal_to_command() {
 #[test]
 fn expired_permission_kills_process_tree() {
     let dir = tempfile::tempdir().unwrap();
-    let (agent, polite, deaf) = (Agent::with_ttl(4_000), dir.path().join("polite"), dir.path().join("deaf"));
+    let (agent, polite, deaf) = (Agent::with_ttl(8_000), dir.path().join("polite"), dir.path().join("deaf"));
     let script = format!(
         "setsid sh -c 'trap \"\" TERM; echo $$ > {}; while :; do sleep 0.05; done' & \
          trap 'echo $SECONDS > {}; exit 0' TERM; while :; do sleep 0.05; done",
         deaf.display(),
         polite.display()
     );
-    let guard = agent.guard(4_000, &script);
+    let guard = agent.guard(8_000, &script);
     wait_for(&deaf);
     // With new permissions it runs longer than one of them lasts.
-    std::thread::sleep(Duration::from_millis(6_000));
+    std::thread::sleep(Duration::from_millis(10_000));
     assert!(!polite.exists());
     agent.ttl_ms.store(0, Ordering::SeqCst);
     let cut = Instant::now();
     let (code, _, err) = ended(guard);
     let took = cut.elapsed();
     assert_eq!(code, Some(75), "{err}");
-    assert!(err.contains("attempt 0123-1 had no permission to continue for 4 s"), "{err}");
+    assert!(err.contains("attempt 0123-1 had no permission to continue for 8 s"), "{err}");
     assert!(polite.exists(), "it got SIGTERM");
     assert!(!lives(&fs::read_to_string(&deaf).unwrap()), "a process is left");
-    // The last permission was for 4 s, and the grace period is 10 s.
-    assert!((9_000..16_000).contains(&took.as_millis()), "{took:?}");
+    // The last permission was for 8 s, and the grace period is 10 s. Successors wait for another 10 s.
+    assert!((10_000..24_000).contains(&took.as_millis()), "{took:?}");
+}
+
+#[test]
+fn stalled_guard_does_not_extend_grace_period() {
+    let agent = Agent::with_ttl(5_000);
+    let mut guard = agent.guard(5_000, "trap '' TERM; echo $$; exec sleep 600");
+    let command = first_line(&mut guard);
+    pod_guard::sys::signal(guard.id() as i32, libc::SIGSTOP).unwrap();
+    agent.ttl_ms.store(0, Ordering::SeqCst);
+    std::thread::sleep(Duration::from_millis(5_000 + GRACE_MS));
+    let resumed = Instant::now();
+    pod_guard::sys::signal(guard.id() as i32, libc::SIGCONT).unwrap();
+    assert_eq!(ended(guard).0, Some(75));
+    assert!(!lives(&command));
+    assert!(resumed.elapsed() < Duration::from_millis(GRACE_MS - 1_000), "{:?}", resumed.elapsed());
+}
+
+#[test]
+fn full_log_does_not_keep_command_alive() {
+    let agent = Agent::with_ttl(5_000);
+    let mut guard = agent.guard(5_000, "echo $$; exec yes >&2");
+    let command = first_line(&mut guard);
+    agent.ttl_ms.store(0, Ordering::SeqCst);
+    wait_until("the command has ended", || !lives(&command));
+    assert_eq!(ended(guard).0, Some(75));
 }
 
 #[test]

@@ -11,7 +11,7 @@ use std::os::fd::AsRawFd;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use pod_guard::fence::{self, Fence, Permission};
+use pod_guard::fence::{Fence, Permission};
 use protocol::errors::FailureClass;
 
 use super::durable;
@@ -124,11 +124,11 @@ impl Guard<'_> {
             }
             // Signals come first: a hanging disk must not keep processes alive.
             Permission::Over => {
-                self.fence = None;
-                let grace = Duration::from_millis(fence::GRACE_MS);
+                let grace_ms = self.fence.take().map_or(0, |fence| fence.grace_end().saturating_sub(now));
+                let grace = Duration::from_millis(grace_ms);
                 match &mut self.ending {
                     Some(decided) => decided.notice.hurry(descendants(), grace),
-                    None => self.end_at_once(StopWhy::Fence.ending(), fence::GRACE_MS),
+                    None => self.end_at_once(StopWhy::Fence.ending(), grace_ms),
                 }
             }
         }

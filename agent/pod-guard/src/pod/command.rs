@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::agent::{Agent, Outcome};
 use super::{ADDRESS, AFTER_MS, KEY, Settings, log, log_final};
 use crate::clock;
-use crate::fence::{Fence, GRACE_MS, Permission};
+use crate::fence::{Fence, Permission};
 use crate::sweep;
 use crate::sys::{self, Exit, Reaped, Signals};
 
@@ -143,18 +143,16 @@ impl Guard<'_> {
 
     /// Ends all processes: first by SIGTERM, and after the grace period by SIGKILL.
     fn end(self) -> io::Result<i32> {
+        // Nothing is logged before SIGKILL, because a write blocks while the container's log is full.
+        sweep::signal_descendants(&sweep::POLITE, |_| {});
+        while clock::since_boot_ms() < self.fence.grace_end() && !is_childless()? {
+            sys::wait_readable(&[], Some(Duration::from_millis(END_POLL_MS)))?;
+        }
+        sweep::signal_descendants(&[libc::SIGKILL], |_| {});
         let error = self.last_error.map_or_else(String::new, |error| format!(" ({error})"));
         let action = if self.child.is_some() { "continue" } else { "start" };
         let seconds = self.after_ms / 1000;
         log_final(&format!("attempt {} had no permission to {action} for {seconds} s and was ended{error}", attempt()));
-        sweep::signal_descendants(&sweep::POLITE, log);
-        let hard_end = clock::since_boot_ms() + GRACE_MS;
-        while clock::since_boot_ms() < hard_end {
-            if is_childless()? {
-                return Ok(FENCED);
-            }
-            sys::wait_readable(&[], Some(Duration::from_millis(END_POLL_MS)))?;
-        }
         kill_descendants()?;
         Ok(FENCED)
     }

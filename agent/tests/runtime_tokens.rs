@@ -55,7 +55,7 @@ fn with_tokens(program: &str) -> LaunchOrder {
 #[tokio::test(flavor = "multi_thread")]
 async fn program_gets_initial_and_refreshed_tokens() {
     let dir = tempfile::tempdir().unwrap();
-    let (source, _) = coordinators(2, Duration::from_millis(1500));
+    let (source, _) = coordinators(2, Duration::from_secs(10));
     let mut rig = rig(dir.path(), source);
     let order = with_tokens(
         r#"

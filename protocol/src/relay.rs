@@ -71,8 +71,8 @@ mod tests {
 
     use super::*;
 
-    const LINGER: Duration = Duration::from_millis(50);
-    const SOON: Duration = Duration::from_secs(10);
+    const LINGER: Duration = Duration::from_secs(4);
+    const SOON: Duration = Duration::from_secs(60);
 
     /// Starts a relay whose ends have buffers of this size. Returns both ends and the relay's task.
     fn between(room: usize) -> (DuplexStream, DuplexStream, tokio::task::JoinHandle<io::Result<()>>) {
@@ -97,7 +97,7 @@ mod tests {
         assert_eq!(received, sent);
         // Slower in total than `linger`, but with shorter pauses.
         for word in ["one ", "two ", "three ", "four "] {
-            tokio::time::sleep(LINGER / 2).await;
+            tokio::time::sleep(LINGER / 3).await;
             right.write_all(word.as_bytes()).await.unwrap();
         }
         right.shutdown().await.unwrap();

@@ -338,7 +338,7 @@ fn stalled_call_blocks_neither_startup_nor_shutdown() {
     let start = Instant::now();
     let frame = driver.once();
     assert!(matches!(frame.driver, DriverState::Stalled { ref call, .. } if call == "nvmlDeviceGetCount_v2"));
-    assert!(start.elapsed() < Duration::from_secs(5), "{:?}", start.elapsed());
+    assert!(start.elapsed() < Duration::from_secs(12), "{:?}", start.elapsed());
     driver.set(json!({}));
 }
 

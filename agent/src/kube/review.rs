@@ -302,12 +302,12 @@ pub(crate) mod tests {
         for _ in 0..BURST {
             reviewer.wait_for_start().await.unwrap();
         }
-        assert!(began.elapsed() < INTERVAL * BURST);
+        assert!(*reviewer.next_start.lock().await <= Instant::now(), "the burst was not delayed");
         for _ in 0..200 {
             reviewer.wait_for_start().await.unwrap();
         }
         assert!(began.elapsed() >= INTERVAL * 199, "{:?}", began.elapsed());
-        *reviewer.next_start.lock().await = Instant::now() + MAX_WAIT + INTERVAL;
+        *reviewer.next_start.lock().await = Instant::now() + MAX_WAIT + Duration::from_secs(10);
         assert_eq!(reviewer.wait_for_start().await, Err(busy()));
     }
 }

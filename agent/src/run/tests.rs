@@ -353,7 +353,7 @@ async fn standby_replica_refuses_nodes_immediately() {
     let refused = client.connect_with(tls, endpoint.local_addr().unwrap(), &name).unwrap().await.unwrap_err();
     let ConnectionError::ConnectionClosed(closed) = refused else { panic!("{refused}") };
     assert_eq!(closed.error_code, quinn::TransportErrorCode::CONNECTION_REFUSED);
-    assert!(began.elapsed() < Duration::from_secs(2));
+    assert!(began.elapsed() < SOON);
     stop.cancel();
     away.await.unwrap();
 }

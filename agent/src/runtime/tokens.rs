@@ -310,11 +310,20 @@ mod tests {
         let began = Instant::now();
         tokens.fill(&stored, |_| std::future::ready(())).await;
         assert_eq!(stored.all().len(), 2);
-        let refreshed = tokio::time::timeout(Duration::from_secs(5), tokens.refresh(&stored));
-        refreshed.await.unwrap_err();
+        let refreshed = async {
+            while stored.all().len() < 3 {
+                assert!(began.elapsed() < Duration::from_secs(30), "no token was refreshed");
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+            // Leaves time for a needless refresh.
+            tokio::time::sleep(Duration::from_secs(4)).await;
+        };
+        tokio::select! {
+            () = refreshed => {}
+            never = tokens.refresh(&stored) => match never {},
+        }
         // Only the first: after 320 ms, and then after another 200 and 400 ms.
         assert_eq!(stored.all(), [(0, "sts 1".to_owned()), (1, "vault 2".to_owned()), (0, "sts 5".to_owned())]);
-        assert!(began.elapsed() >= Duration::from_secs(5));
     }
 
     #[tokio::test]

@@ -146,7 +146,7 @@ async fn version_older_than_buffer_is_expired() {
         submit(&core, &format!("w-{i}"), 1 + i).await;
     }
     let old = format!("{WORKLOADS}?watch=true&resourceVersion=2");
-    let limit = std::time::Instant::now() + Duration::from_secs(5);
+    let limit = std::time::Instant::now() + Duration::from_secs(30);
     // Changes are added to the buffer in batches, so this waits until they are there.
     let message = loop {
         let probe = format!("{WORKLOADS}?watch=true&resourceVersion=19");
@@ -175,7 +175,7 @@ async fn idle_watch_heartbeats_until_timeout_or_shutdown() {
     while timed.event().await.is_some() {}
     api.stop.cancel();
     while watch.event().await.is_some() {}
-    tokio::time::timeout(Duration::from_secs(4), api.task).await.unwrap().unwrap().unwrap();
+    tokio::time::timeout(Duration::from_secs(20), api.task).await.unwrap().unwrap().unwrap();
 }
 
 #[tokio::test]

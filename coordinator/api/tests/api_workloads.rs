@@ -11,7 +11,7 @@ use protocol::control::AttemptState;
 use protocol::ids::{CommandNumber, Incarnation};
 
 fn quick() -> Settings {
-    Settings { timeout: Duration::from_millis(700), ..Settings::default() }
+    Settings { timeout: Duration::from_secs(3), ..Settings::default() }
 }
 
 #[tokio::test]

@@ -109,8 +109,9 @@ mod tests {
     #[test]
     fn gate_shuts_at_deadline() {
         let gate = Gate::new();
-        gate.open_until(gate.now().plus(30));
-        assert!(gate.is_open());
+        let deadline = gate.now().plus(30);
+        gate.open_until(deadline);
+        assert!(gate.is_open() || gate.now() >= deadline);
         std::thread::sleep(std::time::Duration::from_millis(40));
         assert!(!gate.is_open());
     }

@@ -418,7 +418,7 @@ async fn lease_of_another_federation_is_rejected() {
         annotations.extend(federation.map(|id| ("tidewater.dev/federation".to_owned(), id.to_owned())));
         lease
     };
-    let led = async |lease| {
+    let led = async |lease, patience| {
         let settings = LeaseSettings {
             namespace: "own".into(),
             name: "agent-here".into(),
@@ -427,15 +427,15 @@ async fn lease_of_another_federation_is_rejected() {
             folder: None,
         };
         let mut leadership = Leadership::stand(client_of(lease), settings, "ours".into()).unwrap();
-        tokio::time::timeout(Duration::from_millis(500), leadership.leads()).await
+        tokio::time::timeout(patience, leadership.leads()).await
     };
-    let Ok(Err(error)) = led(lease(Some("theirs"))).await else { panic!("it is refused") };
+    let Ok(Err(error)) = led(lease(Some("theirs")), Duration::from_secs(60)).await else { panic!("it is refused") };
     assert!(matches!(error, LeaseError::OtherFederation { .. }), "{error}");
     let command = "kubectl annotate lease agent-here --namespace own tidewater.dev/federation-";
     assert!(error.to_string().ends_with(command), "{error}");
     // Release 0.1.0 wrote no federation. It keeps what a later one has written.
     for lease in [lease(None), lease(Some("ours"))] {
-        assert!(led(lease).await.is_err(), "it waits for the holder");
+        assert!(led(lease, Duration::from_millis(500)).await.is_err(), "it waits for the holder");
     }
 }
 

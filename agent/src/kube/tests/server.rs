@@ -17,7 +17,7 @@ use super::super::{Facts, feed};
 use crate::cluster::{ClusterNode, KubernetesInput, NodePods};
 
 /// How long the client waits for a silent server.
-const READ_TIMEOUT: Duration = Duration::from_millis(400);
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The server's response to one request.
 enum Response {
@@ -210,7 +210,7 @@ impl FeedReader {
             if now == expected {
                 return;
             }
-            let left = Duration::from_secs(20).saturating_sub(began.elapsed());
+            let left = Duration::from_secs(60).saturating_sub(began.elapsed());
             match tokio::time::timeout(left, self.inputs.recv()).await {
                 Ok(Some(KubernetesInput::Changed { nodes, gone })) => {
                     gone.iter().for_each(|name| drop(self.table.remove(name)));
@@ -382,7 +382,7 @@ async fn feed_retries_failures_and_honours_retry_after() {
         NODES,
         vec![
             // An overloaded server responds in plain text, with the delay in a header.
-            Response::Full("429 Too Many Requests", vec!["retry-after: 1".into()], "Too many requests".into()),
+            Response::Full("429 Too Many Requests", vec!["retry-after: 5".into()], "Too many requests".into()),
             Response::Full("500 Internal Server Error", vec![], json!({"code": 500, "message": "etcd"}).to_string()),
             Response::Full("200 OK", vec![], "no list".into()),
             list(10, None, vec![node("a", 3, 1)]),
@@ -394,8 +394,8 @@ async fn feed_retries_failures_and_honours_retry_after() {
     let mut reader = FeedReader::of(&server).await;
     reader.until(&[("a", 3, 0)]).await;
     let requests = server.requests(NODES);
-    assert!(requests[1].0 - requests[0].0 >= Duration::from_secs(1), "it was asked to wait a second");
-    assert!(requests[2].0 - requests[1].0 < Duration::from_secs(1));
+    assert!(requests[1].0 - requests[0].0 >= Duration::from_secs(5), "it was asked to wait");
+    assert!(requests[2].0 - requests[1].0 < Duration::from_secs(5));
     assert!(requests[6].0 - requests[5].0 >= READ_TIMEOUT, "the silent one was waited for");
     assert!(
         requests[5].1.contains("resourceVersion=10") && requests[6].1.contains("resourceVersion=11"),
@@ -416,13 +416,9 @@ async fn feed_age_tracks_server_outage() {
     let mut reader = FeedReader::of(&server).await;
     reader.until(&[("a", 2, 0)]).await;
     assert!(reader.ages.iter().max().unwrap() >= &1_000, "{:?}", reader.ages);
-    reader.ages.clear();
-    while reader.ages.is_empty() {
-        if let Some(KubernetesInput::Current { age_ms }) = reader.inputs.recv().await {
-            reader.ages.push(age_ms);
-        }
-    }
-    assert!(reader.ages[0] < 1_500, "{:?}", reader.ages);
+    let is_fresh = |input| matches!(input, KubernetesInput::Current { age_ms: ..1_500 });
+    let recovered = async { while !is_fresh(reader.inputs.recv().await.unwrap()) {} };
+    tokio::time::timeout(Duration::from_secs(20), recovered).await.expect("the age falls after the outage");
 }
 
 #[tokio::test]

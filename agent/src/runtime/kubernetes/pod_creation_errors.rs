@@ -110,7 +110,7 @@ mod tests {
                 Ok::<_, Infallible>(Response::new(body))
             }
         });
-        (ApiClient::new(Client::new(service, "default"), Duration::from_secs(5)), requested)
+        (ApiClient::new(Client::new(service, "default"), Duration::from_secs(60)), requested)
     }
 
     #[tokio::test]
@@ -121,7 +121,7 @@ mod tests {
             warning("two", "2026-01-01T00:00:02Z", "FailedCreate", "and last"),
             warning("four", "2026-01-01T00:00:02Z", "BackoffLimitExceeded", "of something else"),
         ]}));
-        let errors = PodCreationErrors::new(Duration::from_millis(500));
+        let errors = PodCreationErrors::new(Duration::from_secs(3600));
         let ask = |name: &'static str| errors.of_owner(&api, "a", Kind::Job, name);
         let (one, two, three, four) = tokio::join!(ask("one"), ask("two"), ask("three"), ask("four"));
         let quota = "pods \"one-x\" is forbidden: exceeded quota: q".to_owned();
@@ -135,9 +135,20 @@ mod tests {
 
         assert_eq!(errors.of_owner(&api, "b", Kind::Job, "three").await, None);
         assert_eq!(requested.lock().unwrap().len(), 2, "another namespace has a list of its own");
-        tokio::time::sleep(Duration::from_millis(550)).await;
         assert!(ask("one").await.is_some());
-        assert_eq!(requested.lock().unwrap().len(), 3, "the list was too old");
+        assert_eq!(requested.lock().unwrap().len(), 2, "the list is cached");
+    }
+
+    #[tokio::test]
+    async fn expired_event_list_is_read_again() {
+        let (api, requested) = server(json!({"metadata": {}, "items": []}));
+        // With equal limits, the lifetime does not depend on the server's latency.
+        let age = Duration::from_millis(50);
+        let errors = PodCreationErrors { lists: ResponseCache::new(age, age) };
+        errors.of_owner(&api, "a", Kind::Job, "one").await;
+        tokio::time::sleep(age).await;
+        errors.of_owner(&api, "a", Kind::Job, "one").await;
+        assert_eq!(requested.lock().unwrap().len(), 2);
     }
 
     #[tokio::test]

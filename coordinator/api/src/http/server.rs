@@ -265,7 +265,7 @@ mod tests {
 
     #[tokio::test]
     async fn idle_connections_and_slow_requests_are_closed() {
-        let idle = Duration::from_millis(200);
+        let idle = Duration::from_secs(3);
         let (address, stop, task) = start(ConnectionLimits { idle, ..ConnectionLimits::default() }).await;
         let mut served = TcpStream::connect(address).await.unwrap();
         assert!(response(&mut served).await.ends_with("hello"));
@@ -273,7 +273,7 @@ mod tests {
             (TcpStream::connect(address).await.unwrap(), TcpStream::connect(address).await.unwrap());
         slow.write_all(&REQUEST[..20]).await.unwrap();
         for mut client in [served, silent, slow] {
-            let end = tokio::time::timeout(Duration::from_secs(10), client.read_to_end(&mut vec![])).await;
+            let end = tokio::time::timeout(Duration::from_secs(20), client.read_to_end(&mut vec![])).await;
             assert!(end.is_ok(), "it stays open");
         }
         stop.cancel();

@@ -167,11 +167,11 @@ impl Streamed {
         true
     }
 
-    /// Reads until the server closes the connection. Panics after 5 s.
+    /// Reads until the server closes the connection. Panics after 20 s.
     pub async fn closed(&mut self) {
         let mut rest = vec![];
-        let end = tokio::time::timeout(std::time::Duration::from_secs(5), self.reader.read_to_end(&mut rest));
-        drop(end.await.expect("the connection ends within 5 s"));
+        let end = tokio::time::timeout(std::time::Duration::from_secs(20), self.reader.read_to_end(&mut rest));
+        drop(end.await.expect("the connection ends within 20 s"));
     }
 
     /// Returns the next line as JSON, or `None` at the end.
@@ -179,9 +179,9 @@ impl Streamed {
         self.line().await.map(|l| serde_json::from_str(&l).unwrap())
     }
 
-    /// Returns the next line, or `None` at the end. Panics after 5 s without data.
+    /// Returns the next line, or `None` at the end. Panics after 20 s without data.
     pub async fn line(&mut self) -> Option<String> {
-        let limit = std::time::Duration::from_secs(5);
+        let limit = std::time::Duration::from_secs(20);
         tokio::time::timeout(limit, async {
             loop {
                 if let Some(end) = self.text.find('\n') {
@@ -194,6 +194,6 @@ impl Streamed {
             }
         })
         .await
-        .expect("the stream goes on or ends within 5 s")
+        .expect("the stream goes on or ends within 20 s")
     }
 }

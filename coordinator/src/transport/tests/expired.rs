@@ -4,7 +4,7 @@ use super::*;
 
 /// The time for which the certificate is valid, in ms. Certificates have whole seconds, and the last one
 /// counts.
-const VALID_MS: u64 = 3_000;
+const VALID_MS: u64 = 8_000;
 const EXPIRED_AFTER: Duration = Duration::from_millis(VALID_MS + 1_000);
 
 // Covers: fault 26.

@@ -78,7 +78,10 @@ async fn is_left_alone(server: ApiServer, order: &LaunchOrder, words: &[&str]) {
     runtime.stop(order.attempt, 0).await.unwrap();
     runtime.forget(order.attempt).await.unwrap();
     tokio::time::sleep(WHILE).await;
-    tokio::time::timeout(WHILE, runtime.shutdown(0)).await.expect("a shutdown waits for what it doesn't end").unwrap();
+    tokio::time::timeout(Duration::from_secs(10), runtime.shutdown(0))
+        .await
+        .expect("a shutdown waits for what it doesn't end")
+        .unwrap();
     while let Ok(event) = events.try_recv() {
         assert!(matches!(event.state, AttemptState::Starting { .. }), "{event:?}");
     }

@@ -29,6 +29,8 @@ pub(in crate::runtime::kubernetes) struct AttemptContext {
     pub(super) attempt: AttemptId,
     pub(super) handle: AttemptHandle,
     late_objects: Mutex<LateObjects>,
+    /// Held while a create request is in flight.
+    creating: tokio::sync::Mutex<()>,
     uses_claims: AtomicBool,
     was_taken_over: AtomicBool,
     /// The uids of the Secrets with the attempt's tokens by name, as far as this runtime knows
@@ -66,6 +68,7 @@ impl AttemptContext {
             attempt,
             handle,
             late_objects,
+            creating: tokio::sync::Mutex::default(),
             uses_claims,
             was_taken_over,
             secret_uids: Mutex::default(),
@@ -175,6 +178,7 @@ impl AttemptContext {
         &self,
         create: impl Future<Output = Result<T, RequestError>>,
     ) -> Result<T, RequestError> {
+        let _creating = self.creating.lock().await;
         // Set before the request is sent, because this future may be dropped before the response
         // comes.
         let before = std::mem::replace(&mut *self.lock_late_objects(), LateObjects::Expected);
@@ -186,6 +190,12 @@ impl AttemptContext {
             };
         }
         response
+    }
+
+    /// Waits until the create request in flight, if any, has ended. The lock is fair, so this returns
+    /// before the next one is sent.
+    pub(super) async fn create_finished(&self) {
+        drop(self.creating.lock().await);
     }
 
     fn lock_late_objects(&self) -> MutexGuard<'_, LateObjects> {

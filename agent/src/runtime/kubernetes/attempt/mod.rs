@@ -49,6 +49,8 @@ pub(super) use scope::ObjectScope;
 const END_GRACE_MS: u64 = 5_000;
 /// How long the grace period of an interrupted attempt waits for its logs to be opened. Its node may have seconds left.
 const LOG_HEAD_START: Duration = Duration::from_millis(500);
+/// How long a stop waits for the response to a create request. Members that already run are stopped only afterwards.
+const CREATE_PATIENCE: Duration = Duration::from_secs(10);
 
 /// How an attempt came to this runtime.
 pub(super) enum Origin {
@@ -164,10 +166,16 @@ fn stopped_before_launch(context: &AttemptContext) -> Ending {
 /// Carries out an attempt until it ends by itself or is stopped.
 async fn live(context: &AttemptContext, start: Start<'_>) -> Ending {
     let mut stop = context.handle.stop.subscribe();
+    let stopped = async {
+        let grace_ms = stop_ordered(&mut stop).await;
+        // The outcome of a dropped request is unknown, and the attempt would hold its nodes for `late_create`.
+        let _ = tokio::time::timeout(CREATE_PATIENCE, context.create_finished()).await;
+        grace_ms
+    };
     let (Verdict { state, is_provisional, was_stuck }, grace_ms) = tokio::select! {
         // If the attempt was stopped already, nothing is created.
         biased;
-        grace_ms = stop_ordered(&mut stop) => (AttemptState::Stopped.into(), grace_ms),
+        grace_ms = stopped => (AttemptState::Stopped.into(), grace_ms),
         verdict = launch_and_follow(context, start) => (verdict, END_GRACE_MS),
     };
     if state != AttemptState::Succeeded {

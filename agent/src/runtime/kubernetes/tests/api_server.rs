@@ -102,7 +102,7 @@ impl ApiServer {
         self.lock().changes.clone()
     }
 
-    async fn answer(&self, request: Request<Body>) -> Response<Body> {
+    pub(super) async fn answer(&self, request: Request<Body>) -> Response<Body> {
         let (head, body) = request.into_parts();
         let query = head
             .uri

@@ -10,6 +10,7 @@ mod lost_nodes;
 mod namespaces;
 mod records;
 mod size;
+mod stopped_launch;
 mod verdicts;
 
 use k8s_openapi::api::core::v1::Pod;

@@ -257,6 +257,24 @@ fn cluster_with_unknown_commands_requires_restore() {
 }
 
 #[test]
+fn later_term_admits_only_clusters_without_unknown_commands() {
+    for (number, joins) in [(0, true), (3, false)] {
+        let mut hello = hello(&cluster());
+        if let AgentMessage::Hello { last_command, term, .. } = &mut hello {
+            *last_command = CommandNumber(number);
+            *term = Term(2);
+        }
+        let mut sessions = opened();
+        let proposed = [1, 2, 3].map(|term| {
+            sessions.begin_term(Term(term), MonotonicMs(0));
+            let actions = sessions.received(&State::default(), SESSION, hello.clone());
+            actions.iter().any(|action| matches!(action, SessionAction::Propose(_)))
+        });
+        assert_eq!(proposed, [false, joins, joins]);
+    }
+}
+
+#[test]
 fn lease_expiry_declares_cluster_lost_once() {
     let mut sessions = joined();
     let state = state();

@@ -20,7 +20,7 @@ pub(super) enum MemberRole {
 }
 
 /// The groups of an attempt.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq)]
 pub(super) struct Gang {
     /// True if nothing but a failure or its end makes a controller delete members.
     pub is_batch: bool,

@@ -117,11 +117,14 @@ impl Admission {
         let Some(seen) = &self.seen else { return Ok(vec![]) };
         let defaults = self.api.settings().default_requests;
         let mut warnings = spec.manifest.as_mut().map(|manifest| manifest.complete(defaults)).unwrap_or_default();
-        match &mut spec.manifest {
-            Some(manifest) if seen.state.level < Level(7) => manifest.for_level_6()?,
+        let has_unplanned_rules = match &mut spec.manifest {
+            Some(manifest) if seen.state.level < Level(7) => {
+                manifest.for_level_6()?;
+                false
+            }
             _ => spec.read_pods(&key.name),
-        }
-        if seen.state.level >= Level(7) && spec.has_unplanned_rules() {
+        };
+        if seen.state.level >= Level(7) && has_unplanned_rules {
             let problem = "only the cluster can check some of its scheduling rules, so its pods may leave their planned \
                            nodes: see docs/reference/kubernetes-objects.md#scheduling-rules";
             warnings.push(SpecError { field: "spec".into(), problem: problem.into() });

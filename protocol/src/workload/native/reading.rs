@@ -51,15 +51,19 @@ fn lacks_rules(stored: &GroupNeed, latest: &GroupNeed) -> bool {
 }
 
 impl WorkloadSpec {
-    /// Reads its manifest or pod template again, now that its name and its claim templates are known.
-    pub fn read_pods(&mut self, name: &WorkloadName) {
+    /// Reads its manifest or pod template again, now that its name and its claim templates are known. Returns
+    /// [`Self::has_unplanned_rules`], which saves parsing the manifest once more.
+    pub fn read_pods(&mut self, name: &WorkloadName) -> bool {
+        let mut findings = Findings::default();
         let reading = Reading { name: Some(name.as_str()), objects: &self.objects, is_for_level_6: false };
         if let Some(manifest) = &mut self.manifest {
-            manifest.gang = read(&manifest.object(), FIELD, reading, &mut Findings::default());
+            manifest.gang = read(&manifest.object(), FIELD, reading, &mut findings);
+            findings.has_unplanned_rules |= manifest.gang.is_none();
         }
         if let Some(template) = self.pod_template.as_mut().filter(|_| !reading.objects.is_empty()) {
             template.read_again(reading);
         }
+        findings.has_unplanned_rules || self.has_unplanned_rules_outside_manifest()
     }
 
     /// Returns the errors in the scheduling rules and claim templates of its pods. It is meant for new submissions
@@ -83,7 +87,11 @@ impl WorkloadSpec {
     /// that was left out below feature level 7. It parses the manifest, and needs the contents of `objects`.
     pub fn has_unplanned_rules(&self) -> bool {
         self.manifest.as_ref().is_some_and(|manifest| manifest.has_unplanned_rules(self.reading()))
-            || self.pod_template.as_ref().is_some_and(|template| template.has_unplanned_rules(self))
+            || self.has_unplanned_rules_outside_manifest()
+    }
+
+    fn has_unplanned_rules_outside_manifest(&self) -> bool {
+        self.pod_template.as_ref().is_some_and(|template| template.has_unplanned_rules(self))
             || self.spark.as_ref().is_some_and(|spark| spark.conf.keys().any(|name| rules::spark::is_rule(name)))
     }
 

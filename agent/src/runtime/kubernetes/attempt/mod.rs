@@ -34,7 +34,6 @@ use protocol::incident::NodeIncident;
 use tokio::sync::watch;
 
 use super::departed::DepartedPod;
-use super::gang::Gang;
 use super::records::launch_context::LaunchContext;
 use super::records::{AttemptRecord, Launch, Outcome};
 use super::verdict::Verdict;
@@ -202,13 +201,13 @@ async fn launch_and_follow(context: &AttemptContext, start: Start<'_>) -> Verdic
         Ok(manifests) => manifests.once_created(),
         Err(state) => return state.into(),
     };
-    let gang = Gang::of(order);
+    let gang = &manifests.gang;
     let secrets = TokenSecrets::of(context, &manifests);
     tokio::select! {
         biased;
-        verdict = follow::follow(context, &manifests, &gang) => verdict,
+        verdict = follow::follow(context, &manifests, gang) => verdict,
         never = tokens.refresh(&secrets) => match never {},
-        never = gate::run(context, order, &manifests, &gang) => match never {},
+        never = gate::run(context, order, &manifests, gang) => match never {},
         never = resize::keep_size(context), if !gang.is_sized_by_gate => match never {},
         never = confirm::follow_departed(context) => match never {},
     }

@@ -58,6 +58,8 @@ pub struct Guard {
 pub struct Manifests {
     /// The attempt's framework.
     pub framework: Framework,
+    /// The roles of its groups.
+    pub(in crate::runtime::kubernetes) gang: Gang,
     /// The namespace of all objects.
     pub namespace: String,
     /// True if a person wrote the main object.

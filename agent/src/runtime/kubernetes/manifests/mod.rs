@@ -78,10 +78,12 @@ impl Manifests {
         let group = |pod: &Manifest| GroupName::new(pod.object["metadata"]["labels"][GROUP].as_str()?).ok();
         let guards = samples.iter().filter_map(|pod| Some((group(pod)?, guard::count_guards(&pod.object))));
         let members = order.placement.iter().map(|placement| (placement.group.clone(), placement.members()));
+        // A record does not say why its attempt is not pinned: 0.2.0 or other settings may have launched it.
         let is_unpinned =
             !follows_plan && binding::wants_planned_nodes(&order.spec, settings) && order.spec.has_unplanned_rules();
         Ok(Manifests {
             framework,
+            gang: layout.gang.clone(),
             namespace: layout.namespace().to_owned(),
             follows_plan,
             unpinned: if is_unpinned { order.placement.clone() } else { vec![] },

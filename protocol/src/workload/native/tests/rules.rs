@@ -6,7 +6,8 @@ use crate::workload::native::rules::REQUIRED;
 
 pub(super) fn workload(spec: Value) -> WorkloadSpec {
     let mut spec: WorkloadSpec = serde_json::from_value(spec).unwrap();
-    spec.read_pods(&WorkloadName::new("sweep").unwrap());
+    let has_unplanned_rules = spec.read_pods(&WorkloadName::new("sweep").unwrap());
+    assert_eq!(has_unplanned_rules, spec.has_unplanned_rules());
     assert_eq!(spec.problems(), []);
     spec
 }

@@ -1,7 +1,7 @@
 //! Tests of manifests that are easy to misread.
 
 use super::*;
-use crate::kubernetes::{NodeTraits, Taint};
+use crate::kubernetes::{NodeTraits, PRODUCT, Taint, first_unmet};
 
 fn job_with(pod: Value) -> Value {
     json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "j"}, "spec": {"template": {"spec": pod}}})
@@ -60,11 +60,10 @@ fn extended_resources_are_placed() {
     let object = job_with(json!({"containers": [container("1", "1Gi", json!({"google.com/tpu": 4, "rdma/ib": 2}))]}));
     assert_eq!(asks(&object), ["workers x 1: 1000m 1024Mi 4000 [\"google.com/tpu\"]"]);
     let taint = Taint { key: "google.com/tpu".into(), value: "present".into(), effect: "NoSchedule".into() };
-    let mut node = NodeTraits { taints: vec![taint], ..NodeTraits::default() };
+    let node = NodeTraits { taints: vec![taint], ..NodeTraits::default() };
     let constraints = first_group(&object).constraints;
-    assert!(node.admits(constraints.as_deref()).is_err());
-    node.resources.insert("rdma/ib".into(), 4);
-    assert_eq!(node.admits(constraints.as_deref()), Ok(2));
+    assert_eq!(node.untolerated(constraints.as_deref()), None);
+    assert_eq!(constraints.unwrap().counted().collect::<Vec<_>>(), [(&"rdma/ib".to_owned(), &2)]);
 }
 
 #[test]
@@ -83,11 +82,11 @@ fn model_selectors_follow_kubernetes_semantics() {
     assert!(!first_group(&with(&[("In", &["Tesla-T4", "NVIDIA-L4"])])).prefers_models());
     let without_t4 = with(&[("In", &["Tesla-T4", "NVIDIA-L4"]), ("NotIn", &["Tesla-T4"])]);
     assert_eq!(asks(&without_t4), ["workers x 1: 1000m 1024Mi 1000 [\"L4\"]"]);
-    let constraints = first_group(&with(&[("NotIn", &["Tesla-T4"])])).constraints;
+    let constraints = first_group(&with(&[("NotIn", &["Tesla-T4"])])).constraints.unwrap();
     let admits = |product: &str| {
-        let node =
-            NodeTraits { labels: [("nvidia.com/gpu.product".into(), product.into())].into(), ..NodeTraits::default() };
-        node.admits(constraints.as_deref()).is_ok()
+        let label = |key: &str| (key == PRODUCT).then_some(product);
+        first_unmet(&constraints.selector, &constraints.terms, |wanted| wanted.allows_value(label(&wanted.key)))
+            .is_none()
     };
     assert_eq!((admits("Tesla-T4"), admits("NVIDIA-L4")), (false, true));
 }

@@ -1,7 +1,7 @@
 //! Tests of the scheduling rules and labels of pods.
 
 use super::*;
-use crate::kubernetes::{LabelRequirement, NodeTraits, OWN_VALUE, PodConstraints, PodRules};
+use crate::kubernetes::{LabelRequirement, OWN_VALUE, PodConstraints, PodRules, first_unmet};
 use crate::workload::native::rules::REQUIRED;
 
 pub(super) fn workload(spec: Value) -> WorkloadSpec {
@@ -91,7 +91,8 @@ fn node_affinity_reads_any_label_and_name() {
 
 #[test]
 fn empty_term_matches_no_node() {
-    assert!(NodeTraits::default().admits(Some(&constraints(&pod(node_terms(json!([{}]))), 0))).is_err());
+    let pod = constraints(&pod(node_terms(json!([{}]))), 0);
+    assert!(first_unmet(&pod.selector, &pod.terms, |wanted| wanted.allows_value(None)).is_some());
 }
 
 #[test]

@@ -203,4 +203,21 @@ mod tests {
             assert_eq!(outcome.is_err(), batch.is_empty());
         }
     }
+
+    #[test]
+    fn numbers_of_objects_and_namespaces_are_limited() {
+        let object = |name| {
+            let object = ObjectUse { kind: ObjectKind::RuntimeClass, name };
+            FactChange::Object(ObjectKey { namespace: String::new(), object }, Some(Arc::default()))
+        };
+        let namespace = |name| FactChange::Namespace(name, Some(Default::default()));
+        for change in [object, namespace] {
+            let mut intake = FactsIntake { session: Some(1), ..FactsIntake::default() };
+            for index in 1..MAX_OBJECTS {
+                intake.staged.apply(change(format!("{index:07}")));
+            }
+            assert_eq!(intake.take(1, partial(change("last".into())), None), Ok(()));
+            assert!(matches!(intake.take(1, last(change("excess".into())), None), Err(BadFacts::TooLarge(_))));
+        }
+    }
 }

@@ -137,3 +137,15 @@ fn overhead_of_starting_jobs_is_taken() {
     }
     world.assert_waits("second", "no room for the overhead");
 }
+
+#[test]
+fn shared_claim_admits_at_most_256_pods() {
+    let names: Vec<String> = (0..40).map(|index| format!("a-{index}")).collect();
+    let mut world = World::new(&names);
+    let facts = ObjectFacts { max_users: Some(256), ..ObjectFacts::default() };
+    world.add_object(ObjectKind::ResourceClaim, "shared", facts);
+    let fields = json!({"resourceClaims": [{"name": "link", "resourceClaimName": "shared"}]});
+    assert_ne!(world.place("full", job("x", 256, 1, fields.clone())), "");
+    world.submit("excess", job("x", 1, 1, fields));
+    world.assert_waits("excess", "whose limit of users (256) is reached");
+}

@@ -76,6 +76,7 @@ fn allocation_ties_shared_claim_to_its_node() {
     let holding = cluster.set_claim(json!({"spec": two_of("nic"), "status": allocated()})).unwrap();
     assert_eq!(reach(&holding), "node name=n");
     assert!(holding.resources.is_empty());
+    assert_eq!(holding.max_users, Some(256));
     assert_eq!(cluster.counted(NICS), Some((2, 1)));
     cluster.delete(Update::DeviceClaims, "uid");
     assert_eq!(cluster.object(ObjectKind::ResourceClaim, "claim"), None);

@@ -106,10 +106,15 @@ impl ObservedGang<'_> {
         let waiting: Vec<(&Pod, PodWait)> = pods.iter().filter_map(|pod| Some((*pod, pod_wait(pod)?))).collect();
         let up = (pods.len() - waiting.len()) as u32;
         let has_enough = role != MemberRole::Essential && up >= self.gang.needed(group);
+        // Finished pods have passed their places on to later completions.
+        let shown = match self.gang.has_later_completions {
+            true => pods.iter().filter(|pod| !has_ended(pod) && pod_wait(pod).is_none()).count() as u32,
+            false => up,
+        };
         let wait = |subject, PodWait { waiting_for, limit }, is_start_only| Wait {
             subject,
             group: group.to_owned(),
-            waiting_for: format!("{up} of {wanted} {group} up, waiting for {waiting_for}"),
+            waiting_for: format!("{} of {wanted} {group} up, waiting for {waiting_for}", shown.min(wanted)),
             limit,
             is_start_only,
         };

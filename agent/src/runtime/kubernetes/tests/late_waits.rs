@@ -126,3 +126,14 @@ fn sidecar_failing_at_startup_is_crash_loop() {
     let text = "0 of 1 workers up, waiting for sidecar proxy of pod p, which keeps exiting with 1".to_owned();
     assert_eq!(later(&batch_order(1), vec![pod("p", "workers", status)]), (text, Some(Patience::Error)));
 }
+
+#[test]
+fn earlier_completions_do_not_count_as_up() {
+    let mut manifests = batch(2);
+    manifests.gang.has_later_completions = true;
+    let finished = |name| pod(name, "workers", exited(0, "Completed", "2026-01-01T00:00:00Z"));
+    let pods =
+        vec![finished("p0"), finished("p1"), pod("p2", "workers", running()), pod("p3", "workers", unschedulable())];
+    let waits = waits::of(&manifests, &manifests.gang, &objects(&manifests, pods, json!({})), &NodeTroubles::new());
+    assert_eq!(waits::summary(&waits), "1 of 2 workers up, waiting for a node for pod p3: no GPUs");
+}

@@ -36,7 +36,7 @@ pub(crate) enum NodeHealth {
     Lost(String),
 }
 
-/// What the runtime keeps of a node.
+/// The fields of a node that the runtime needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct WatchedNode {
     pub health: NodeHealth,

@@ -24,7 +24,7 @@ pub(super) struct Outbox {
     batch: Option<VecDeque<FactChange>>,
     /// The capacity frames that follow it.
     due: VecDeque<AgentMessage>,
-    /// Those that came after it began, and so may need the next one.
+    /// Capacity frames that arrived after the batch began, and so may depend on the next one.
     held: VecDeque<AgentMessage>,
 }
 

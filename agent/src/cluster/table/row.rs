@@ -95,7 +95,7 @@ pub(super) struct Row {
     pub(super) free_pods: u16,
 }
 
-/// What is in use or reserved on a node.
+/// The used and reserved resources of a node.
 #[derive(Debug, Default)]
 pub(super) struct Usage {
     pub(super) resources: Resources,

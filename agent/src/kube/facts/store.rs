@@ -69,7 +69,7 @@ pub(in crate::kube) struct FactsStore {
     runtime_classes: Table<RuntimeClass>,
     storage: Storage,
     devices: Devices,
-    /// What each entry has read, and the reverse.
+    /// The inputs of each entry. `readers` is the reverse index.
     inputs: BTreeMap<Entry, Vec<Input>>,
     readers: BTreeSet<(Input, Entry)>,
     outdated: BTreeSet<Entry>,

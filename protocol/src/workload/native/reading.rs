@@ -6,7 +6,7 @@ use crate::ids::{GroupName, WorkloadName};
 use crate::kubernetes::{ObjectKind, PodConstraints};
 use crate::workload::{Companion, GroupNeed, SpecError, WorkloadSpec};
 
-/// What a reader knows besides the manifest or the pod template.
+/// The context in which a manifest or pod template is read.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Reading<'a> {
     /// The workload's name. By default it is that of the manifest.

@@ -30,7 +30,7 @@ pub(super) fn migrated_driver(volume_type: &str) -> Option<&'static str> {
     MIGRATED.iter().find(|(field, ..)| *field == volume_type).map(|(.., driver)| *driver)
 }
 
-/// What a claim requests, or what a volume offers.
+/// The storage that a claim requests or a volume offers.
 #[derive(PartialEq)]
 pub(super) struct VolumeSpec {
     pub class: String,

@@ -176,7 +176,7 @@ fn is_same(one: &MemberAssignment, other: &MemberAssignment) -> bool {
 
 /// Pods of a group that nobody deletes.
 struct Workers<'a> {
-    /// Those that are not bound first, then the youngest.
+    /// Sorted with unbound pods first, then from youngest to oldest.
     pods: Vec<&'a Pod>,
     /// By node, the number of pods minus the number of members.
     surplus: BTreeMap<&'a str, i64>,

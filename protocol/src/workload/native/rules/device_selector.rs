@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use crate::sku::{Sku, mig_profile};
 
-/// What the selectors of a request say about its GPUs.
+/// The GPU requirements in a request's selectors.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct DeviceSelector {
     /// The accepted products, or `None` for all.

@@ -124,6 +124,7 @@ pub fn waiting() -> Value {
             cause: WaitCause::BehindOthers { ahead: 1, first: "default/big".into() },
             candidates,
             lent: vec![],
+            rule: None,
             reserved: None,
         }),
         decision: None,

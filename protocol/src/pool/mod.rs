@@ -419,6 +419,10 @@ pub enum QueueOrder {
     /// for half an hour can be preempted too. Each GPU-hour of its step moves a workload back by
     /// ten hours, so only workloads that are submitted in that time can overtake it.
     LeastServed,
+    /// By user: the one who holds least of the pool goes first, and users who hold as much take turns. Without
+    /// sign-in, each namespace counts as a user.
+    #[n(2, level = 7)]
+    FairShare,
 }
 
 /// The access rules of a pool.
@@ -457,6 +461,11 @@ pub struct PoolSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[n(5, default, level = 4)]
     pub max_grace_period: Option<Span>,
+    /// How long workloads in it and below it run before they can be preempted. If pools above it set one too, the
+    /// shortest applies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[n(6, default, level = 7)]
+    pub min_run_time: Option<Span>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

@@ -83,7 +83,7 @@ fn waiting(state: &State, (capacity, memory): (&Capacity, &PlannerMemory), at: U
     let mut pass = SchedulingPass::new(state, &capacity, memory, PlanCache::default(), at);
     let waiting = |QueuePosition { position: place, of }, cause, candidates| {
         let pool = workload.pool.clone();
-        Waiting { place, of, pool, cause, candidates, lent: vec![], reserved: None }
+        Waiting { place, of, pool, cause, candidates, lent: vec![], reserved: None, rule: None }
     };
     while let Some((entry, outcome)) = pass.step() {
         if entry.uid != workload.uid {

@@ -275,6 +275,7 @@ impl<'a> SchedulingPass<'a> {
             candidates: reason.candidates(),
             lent,
             reserved: reason.reservation.as_deref().cloned(),
+            rule: None,
         }
     }
 

@@ -89,7 +89,7 @@ impl Workload {
 
     fn delay_in(&self, pool: &PoolSpec, now: UnixMs) -> u64 {
         match pool.order {
-            QueueOrder::Submitted => 0,
+            QueueOrder::Submitted | QueueOrder::FairShare => 0,
             QueueOrder::LeastServed => step(self.length(now)).saturating_mul(DELAY),
         }
     }

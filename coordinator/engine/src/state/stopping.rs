@@ -27,6 +27,11 @@ impl Pools {
     pub fn max_grace_period(&self, pool: &PoolName) -> Option<Span> {
         self.with_ancestors(pool).filter_map(|name| self.spec(name)?.max_grace_period).min()
     }
+
+    /// Returns how long a pool's workloads run before they can be preempted.
+    pub fn min_run_time(&self, pool: &PoolName) -> Span {
+        self.with_ancestors(pool).filter_map(|name| self.spec(name)?.min_run_time).min().unwrap_or_default()
+    }
 }
 
 impl Attempt {

@@ -381,6 +381,34 @@ pub struct Waiting {
     /// The nodes that are reserved for it, if it is the first of its pool that waits for capacity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reserved: Option<Reserved>,
+    /// The rule that keeps it from free or borrowed capacity.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rule: Option<WaitRule>,
+}
+
+/// A rule that keeps a workload from capacity that is free, or that other pools have borrowed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", rename_all_fields = "camelCase", tag = "kind")]
+pub enum WaitRule {
+    /// The free capacity belongs to a STATIC reservation.
+    StaticReservation {
+        /// The pool with the reservation.
+        pool: PoolName,
+        /// The reserved resource.
+        resource: Resource,
+    },
+    /// Nothing is preempted for it before the reclaim delay has passed.
+    ReclaimDelay {
+        /// The end of the delay.
+        until: UnixMs,
+    },
+    /// Its victims have not reached their minimum run time.
+    MinRunTime {
+        /// When the last of them does.
+        until: UnixMs,
+    },
+    /// The workloads that may be preempted would not make room for it.
+    NoVictims,
 }
 
 /// A pool that exceeds its entitlement.

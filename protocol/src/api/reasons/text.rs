@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::{
     Avoided, Basis, Borrower, Candidate, Copies, Grouped, Obstacle, QuotaBound, ScoreTerm, Shortfall, UnmetDependency,
-    WaitCause, Waiting,
+    WaitCause, WaitRule, Waiting,
 };
 use crate::capacity::Sharing;
 use crate::control::AttemptState;
@@ -347,7 +347,16 @@ impl fmt::Display for Waiting {
         if !self.lent.is_empty() {
             write!(f, "; {}", list(&self.lent, ", "))?;
         }
-        Ok(())
+        match &self.rule {
+            Some(WaitRule::StaticReservation { pool, resource }) => {
+                write!(f, "; the free {resource} is kept for the STATIC reservation of pool {pool}")
+            }
+            Some(WaitRule::MinRunTime { until }) => {
+                write!(f, "; the workloads in its way have a minimum run time, until {}", until.date())
+            }
+            Some(WaitRule::NoVictims) => f.write_str("; no permitted preemption would make room for it"),
+            Some(WaitRule::ReclaimDelay { .. }) | None => Ok(()),
+        }
     }
 }
 

@@ -182,3 +182,22 @@ async fn watch_reports_pool_changes() {
     let late = api.get(&format!("{POOLS}?watch=true&resourceVersion=1")).await;
     late.failure(410, "Expired");
 }
+
+#[tokio::test]
+async fn min_run_time_is_at_most_a_day() {
+    let core = Core::start();
+    core.handle.propose(engine::Command::RaiseLevel { to: engine::Level::LATEST }).await.unwrap();
+    let api = serve(&core, Settings::default()).await;
+    let post = async |time: &str| api.ask("POST", POOLS, &[JSON], &pool("ads", json!({"minRunTime": time}))).await;
+    let message = post("24h 1s").await.failure(422, "Invalid");
+    assert!(message.contains("spec.minRunTime") && message.contains("at most 1day"), "{message}");
+    assert_eq!(post("24h").await.json()["spec"]["minRunTime"], "1day");
+}
+
+#[tokio::test]
+async fn schema_describes_min_run_time_and_fair_share() {
+    let core = Core::start();
+    let api = serve(&core, Settings::default()).await;
+    let schema = api.get("/openapi/v3/apis/tidewater.dev/v1").await.body;
+    assert!(schema.contains("minRunTime") && schema.contains("fairShare"));
+}

@@ -28,6 +28,7 @@
 //! | | | a refusal by a cluster's scheduler makes the workload avoid nodes instead of the cluster |
 //! | | | placements follow the real nodes of members |
 //! | | | tokens are recorded with their creators, and always count against these; retention |
+//! | | | `minRunTime` and `order: fairShare` of pools |
 
 use std::fmt;
 

@@ -88,3 +88,11 @@ fn write_latest_level_fixtures() {
     std::fs::write(place(Level::LATEST, "log"), encode_record(&logs).unwrap()).unwrap();
     std::fs::write(place(Level::LATEST, "txt"), hashes(Level::LATEST, &logs)).unwrap();
 }
+
+#[test]
+fn min_run_time_and_fair_share_need_level_7() {
+    for spec in [r#"{"minRunTime": "1m"}"#, r#"{"minRunTime": "0s"}"#, r#"{"order": "fairShare"}"#] {
+        let spec: protocol::pool::PoolSpec = serde_json::from_str(spec).unwrap();
+        assert_eq!(record::level::of(&spec), 7, "{spec:?}");
+    }
+}

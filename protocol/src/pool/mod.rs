@@ -27,6 +27,8 @@ pub const MAX_RESOURCES: usize = 64;
 pub const MAX_SHARE: u32 = 1_000_000;
 /// The longest list of names in an access rule.
 pub const MAX_NAMES: usize = 1_000;
+/// The longest minimum run time.
+pub const MAX_MIN_RUN_TIME: Span = Span(24 * 60 * 60 * 1000);
 
 /// The largest number of pools in a [`PoolPath`].
 const MAX_STEPS: usize = 16;
@@ -461,8 +463,8 @@ pub struct PoolSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[n(5, default, level = 4)]
     pub max_grace_period: Option<Span>,
-    /// How long workloads in it and below it run before they can be preempted. If pools above it set one too, the
-    /// shortest applies.
+    /// How long workloads in it and below it run before they can be preempted, at most 24h. If pools above it set
+    /// one too, the shortest applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[n(6, default, level = 7)]
     pub min_run_time: Option<Span>,
@@ -496,6 +498,9 @@ impl PoolSpec {
             if names.len() > MAX_NAMES || names.iter().any(|name| name.is_empty() || name.len() > 256) {
                 bad(format!("spec.access.{list}"), format!("at most {MAX_NAMES} names of 1 to 256 bytes are allowed"));
             }
+        }
+        if let Some(time) = self.min_run_time.filter(|time| *time > MAX_MIN_RUN_TIME) {
+            bad("spec.minRunTime".into(), format!("it is {time}: write at most {MAX_MIN_RUN_TIME}"));
         }
         found
     }

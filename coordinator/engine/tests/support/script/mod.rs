@@ -33,7 +33,7 @@
 //! fence NAME/ATTEMPT [epoch=N] · why NAME · show NAME · warn ... (as in submit)
 //!
 //! Pools, data and keys:
-//! pool NAME [parent=P] [within] [least] [grace=MS] [allow=NAMESPACE,...] [RESOURCE=RESERVATION/LIMIT/SHARE[/static] ...]
+//! pool NAME [parent=P] [within] [least|order=ORDER] [grace=MS] [minrun=MS] [allow=NAMESPACE,...] [RESOURCE=RESERVATION/LIMIT/SHARE[/static] ...]
 //!                                    creates or changes a pool (LIMIT `-` for none)
 //! drop-pool NAME · owner NAME [pool=P] [parent=O] · drop-owner NAME · pools
 //! data NAME SIZE [in=CLUSTER,...] [region=R,...] [uri=URI] · drop-data NAME

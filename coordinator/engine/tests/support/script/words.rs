@@ -151,9 +151,14 @@ pub fn pool_of(words: &[&str]) -> PoolSpec {
     PoolSpec {
         parent: option(words, "parent").map(pool),
         resources: Quotas(words.iter().filter_map(quota).collect()),
-        order: if words.contains(&"least") { QueueOrder::LeastServed } else { QueueOrder::Submitted },
+        order: match option(words, "order") {
+            Some(order) => serde_json::from_value(order.into()).unwrap(),
+            None if words.contains(&"least") => QueueOrder::LeastServed,
+            None => QueueOrder::Submitted,
+        },
         preemption_within: if words.contains(&"within") { WithinPool::ByPriority } else { WithinPool::Never },
         max_grace_period: option(words, "grace").map(|ms| Span(number(ms))),
+        min_run_time: option(words, "minrun").map(|ms| Span(number(ms))),
         access: Access {
             submit: option(words, "allow").into_iter().flat_map(|all| all.split(',')).map(String::from).collect(),
             ..Access::default()

@@ -3,6 +3,7 @@
 mod issuers;
 mod limits;
 mod matrix;
+mod min_run_time;
 mod sessions;
 mod spans;
 mod tokens;

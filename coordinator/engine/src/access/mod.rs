@@ -4,6 +4,7 @@
 //! replica asks again as it applies a user's command, so that no change outlives a revocation.
 
 mod commands;
+mod min_run_time;
 mod rights;
 
 use std::sync::Arc;

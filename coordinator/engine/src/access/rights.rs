@@ -7,6 +7,7 @@ use protocol::access::{BindingSpec, Principal, Role};
 use protocol::ids::{Namespace, PoolName};
 use protocol::pool::PoolSpec;
 
+use super::min_run_time::{Lengthening, lengthening};
 use super::{Access, AccessBinding, Caller};
 use crate::commands::Refusal;
 use crate::state::pools::Pools;
@@ -96,6 +97,14 @@ impl Rights {
                 pools,
             ),
         };
+        match new.and_then(|new| lengthening(pools, name, new)) {
+            Some(Lengthening::WithinParent) => manage(new.and_then(|new| new.parent.as_ref()))?,
+            Some(Lengthening::Beyond) => {
+                let action = format!("lengthen the minRunTime of pool {name} or of one below it");
+                self.check(&action, Role::Admin, Target::Everything, pools)?;
+            }
+            None => {}
+        }
         match (pools.spec(name), new) {
             (None, None) => manage(Some(name)),
             (Some(current), Some(new)) if current.parent == new.parent => {

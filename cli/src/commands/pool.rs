@@ -1,5 +1,7 @@
 //! `tidewater pool`: applies and deletes pools and ownership rules. `tidewater pools` lists pools.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use protocol::ids::{Namespace, PoolName};
 use protocol::pool::objects::{OwnershipObject, PoolObject};
 use tidewater_client::Client;
@@ -68,11 +70,7 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
             let mut objects = read_pools(&files.file)?;
             let client = connect(global, PATIENCE_TO_CHANGE)?;
             sort_by_dependencies(&client, &mut objects).await?;
-            let apply = async |object: &PoolConfig| match object {
-                PoolConfig::Pool(pool) => apply(&client, "pool", &**pool).await,
-                PoolConfig::Rule(rule) => apply(&client, "ownershiprule", &**rule).await,
-            };
-            apply_all(&objects, out, apply).await
+            apply_and_warn(&client, &objects, out).await
         }
         PoolAction::Delete { names } => delete_all::<PoolObject>(&names, "pool", global, out).await,
         PoolAction::DeleteRule { owners } => delete_all::<OwnershipObject>(&owners, "ownershiprule", global, out).await,
@@ -82,6 +80,28 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
             out.object(&list, || pools::rules(&list.items, out))
         }
     }
+}
+
+async fn apply_and_warn(client: &Client, objects: &[PoolConfig], out: &Out) -> anyhow::Result<()> {
+    let was_warned = AtomicBool::new(false);
+    let apply = async |object: &PoolConfig| match object {
+        PoolConfig::Pool(pool) => {
+            let result = client.apply(&**pool).await.map(|stored| {
+                was_warned.fetch_or(stored.status.is_some_and(|status| !status.warnings.is_empty()), Ordering::Relaxed);
+            });
+            (format!("pool/{}", pool.metadata.name), result)
+        }
+        PoolConfig::Rule(rule) => apply(client, "ownershiprule", &**rule).await,
+    };
+    apply_all(objects, out, apply).await?;
+    // Only the final state counts: a file may raise one reservation before it lowers another.
+    if was_warned.into_inner() {
+        match progress::with_spinner("waiting for the server", client.config::<PoolObject>()).await {
+            Ok(list) => pools::warn(&list.items, out),
+            Err(error) => out.warn(&format!("reservations may exceed the fleet, but the pools can't be read: {error}")),
+        }
+    }
+    Ok(())
 }
 
 /// Sorts pools and rules so that they can be created one after the other, unless they are already

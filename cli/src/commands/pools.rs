@@ -27,5 +27,7 @@ pub struct Args {
 pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
     let client = connect(global, PATIENCE_TO_READ)?;
     let list = progress::with_spinner("waiting for the server", client.config::<PoolObject>()).await?;
-    out.object(&list, || pools::tree(&list.items, args.resource.as_ref(), out))
+    out.object(&list, || pools::tree(&list.items, args.resource.as_ref(), out))?;
+    pools::warn(&list.items, out);
+    Ok(())
 }

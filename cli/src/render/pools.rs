@@ -1,5 +1,7 @@
 //! The tree of pools with usage bars, and the table of ownership rules.
 
+use std::collections::BTreeSet;
+
 use protocol::pool::objects::{OwnershipObject, PoolObject, PoolPart};
 use protocol::pool::{Lending, Resource};
 
@@ -22,6 +24,13 @@ pub fn tree(pools: &[PoolObject], resource: Option<&Resource>, out: &Out) -> Str
         }
     }
     table.text(out) + &raised(pools)
+}
+
+/// Prints the warnings of pools. Several may have the same one, which is printed once.
+pub fn warn(pools: &[PoolObject], out: &Out) {
+    let warnings: BTreeSet<_> =
+        pools.iter().flat_map(|pool| &pool.status).flat_map(|status| &status.warnings).collect();
+    warnings.into_iter().for_each(|warning| out.warn(warning));
 }
 
 /// Returns a line for each entitlement that is raised.

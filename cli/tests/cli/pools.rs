@@ -158,3 +158,22 @@ fn delete_continues_after_rejected_pool() {
     assert_ne!(ran.code, 0);
     assert_eq!(shown(&["pool", "delete-rule", "team-a"]), "ownershiprule/team-a deleted\n");
 }
+
+#[test]
+fn lasting_reservation_warning_is_printed_once() {
+    let warned = |name: &str, warning: &str| {
+        let mut pool = pool(name, json!({}), true, ["8", "4", "0", "0", "0"]);
+        pool["status"]["warnings"] = json!([warning]);
+        pool
+    };
+    let fake = Fake::start(move |request| match request.method.as_str() {
+        "PUT" => ok(warned("research", "passing")),
+        _ => ok(json!({
+            "apiVersion": "tidewater.dev/v1", "kind": "ResourcePoolList", "metadata": {"resourceVersion": "9"},
+            "items": [warned("research", "lasting"), warned("vision", "lasting")],
+        })),
+    });
+    for ran in [run(&fake.url, &["pools"]), run_with_input(&fake.url, &["pool", "apply", "-f", "-"], GOOD.as_bytes())] {
+        assert_eq!((ran.code, ran.stderr.as_str()), (0, "warning: lasting\n"));
+    }
+}

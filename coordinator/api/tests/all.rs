@@ -16,6 +16,7 @@ mod api_issuer;
 mod api_kubernetes;
 mod api_manifests;
 mod api_origin;
+mod api_overcommit;
 mod api_pages;
 mod api_pools;
 mod api_queue;

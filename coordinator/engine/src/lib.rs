@@ -16,6 +16,7 @@ pub mod data;
 pub mod effects;
 pub mod facts;
 pub mod level;
+pub mod overcommit;
 mod placement;
 pub mod plan;
 #[cfg(feature = "planted")]

@@ -46,6 +46,9 @@ pub struct PoolStatus {
     pub running: u64,
     /// Its part of each resource that the fleet has, the pool lists or its workloads need.
     pub resources: BTreeMap<Resource, PoolPart>,
+    /// A warning for each resource that it reserves and of which all pools together reserve more than the fleet has.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// A pool's quota and use of one resource. Amounts are written for people.

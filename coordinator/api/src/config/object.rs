@@ -1,13 +1,11 @@
 //! Types that all kinds of configuration objects share.
 
 use std::cell::OnceCell;
-use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::str::FromStr;
 use std::sync::Arc;
 
 use engine::commands::{Command, DeletionTarget, Expect, Refusal};
-use engine::plan::PoolSummary;
 use protocol::access::Role;
 use protocol::api::Metadata;
 use protocol::ids::{BadName, BindingName, DataName, LogIndex, Namespace, PoolName, UnixMs, WorkloadName};
@@ -15,7 +13,7 @@ use protocol::workload::SpecError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::PoolSummaries;
+use super::pool_summaries::{PoolSummaries, Summaries};
 use crate::client::Client;
 use crate::dry_run::DryRun;
 use crate::routes::Needs;
@@ -168,7 +166,7 @@ pub struct ConfigView<'a> {
     pub(crate) view: &'a View<'a>,
     pub(crate) session: Option<&'a Session>,
     pub(crate) reader: &'a ConfigReader,
-    pool_summaries: OnceCell<Arc<BTreeMap<PoolName, PoolSummary>>>,
+    pool_summaries: OnceCell<Arc<Summaries>>,
 }
 
 impl<'a> ConfigView<'a> {
@@ -176,8 +174,8 @@ impl<'a> ConfigView<'a> {
         self.view.state
     }
 
-    pub(super) fn pool_summary(&self, pool: &PoolName) -> Option<&PoolSummary> {
-        self.pool_summaries.get_or_init(|| self.reader.cache.get(self.view)).get(pool)
+    pub(super) fn pool_summaries(&self) -> &Summaries {
+        self.pool_summaries.get_or_init(|| self.reader.cache.get(self.view))
     }
 
     pub(crate) fn object<T: ConfigObject>(&self, stored: &Stored<'_, T>) -> T {

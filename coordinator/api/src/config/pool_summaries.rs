@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use engine::overcommit::{Overcommitment, overcommitments};
 use engine::plan::{self, PoolSummary};
 use protocol::ids::{LogIndex, PoolName};
 
@@ -14,7 +15,11 @@ use coordinator::handle::View;
 const MAX_AGE_PER_NODE: Duration = Duration::from_micros(10);
 const MAX_AGE: Duration = Duration::from_millis(200);
 
-type Summaries = Arc<BTreeMap<PoolName, PoolSummary>>;
+#[derive(Debug)]
+pub(super) struct Summaries {
+    pub by_pool: BTreeMap<PoolName, PoolSummary>,
+    pub overcommitments: Vec<Overcommitment>,
+}
 
 /// The usage of all pools, as of a moment ago.
 #[derive(Debug, Default)]
@@ -25,12 +30,12 @@ struct Cached {
     computed_at: Instant,
     /// The version of the pools.
     version: LogIndex,
-    summaries: Summaries,
+    summaries: Arc<Summaries>,
 }
 
 impl PoolSummaries {
     /// Returns the summaries, computed anew if the cached ones are too old.
-    pub(super) fn get(&self, view: &View<'_>) -> Summaries {
+    pub(super) fn get(&self, view: &View<'_>) -> Arc<Summaries> {
         let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let version = view.state.pools.version;
         let nodes: usize = view.capacity.clusters.values().map(|cluster| cluster.nodes.len()).sum();
@@ -41,7 +46,10 @@ impl PoolSummaries {
         {
             return cached.summaries.clone();
         }
-        let summaries = Arc::new(plan::pools(view.state, view.capacity, view.now));
+        let summaries = Arc::new(Summaries {
+            by_pool: plan::pools(view.state, view.capacity, view.now),
+            overcommitments: overcommitments(view.state, view.capacity),
+        });
         *cached = Some(Cached { computed_at: Instant::now(), version, summaries: summaries.clone() });
         summaries
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use engine::State;
 use engine::access::Target;
 use engine::commands::{Command, DeletionTarget, Expect, Refusal};
+use engine::overcommit::{Overcommitment, reservations};
 use engine::plan::PoolSummary;
 use engine::state::pools::Pools;
 use protocol::access::Role;
@@ -48,8 +49,8 @@ impl ConfigObject for PoolObject {
     }
 
     fn status(view: &ConfigView<'_>, stored: &Stored<'_, Self>) -> Option<PoolStatus> {
-        let summary = view.pool_summary(stored.name)?;
-        Some(status(&view.state().pools, stored.name, stored.spec, summary))
+        let summary = view.pool_summaries().by_pool.get(stored.name)?;
+        Some(status(view, stored.name, stored.spec, summary))
     }
 
     fn set(name: PoolName, spec: PoolSpec, expect: Expect) -> Command {
@@ -71,7 +72,8 @@ fn stored<'a>(pools: &'a Pools, name: &'a PoolName, spec: &'a PoolSpec) -> Store
     Stored { name, spec, created_at: pool.map(|pool| pool.created_at), version }
 }
 
-fn status(pools: &Pools, name: &PoolName, spec: &PoolSpec, summary: &PoolSummary) -> PoolStatus {
+fn status(view: &ConfigView<'_>, name: &PoolName, spec: &PoolSpec, summary: &PoolSummary) -> PoolStatus {
+    let pools = &view.state().pools;
     let amounts = [&summary.entitled, &summary.held, &summary.pending];
     let resources: BTreeSet<&Resource> =
         amounts.iter().flat_map(|a| a.0.keys()).chain(spec.resources.0.keys()).collect();
@@ -99,5 +101,21 @@ fn status(pools: &Pools, name: &PoolName, spec: &PoolSpec, summary: &PoolSummary
         queued: summary.queued,
         running: summary.running,
         resources: resources.into_iter().map(|resource| (resource.clone(), usage(resource))).collect(),
+        warnings: warnings(view, spec),
     }
+}
+
+fn warnings(view: &ConfigView<'_>, spec: &PoolSpec) -> Vec<String> {
+    let own = reservations(spec);
+    // A user who is only in the `access.admin` of a pool may see neither the fleet nor the other pools.
+    let sees_totals =
+        view.session.is_none_or(|session| session.rights.allow(Role::Viewer, Target::Shared, &view.state().pools));
+    let warning = |found: &Overcommitment| {
+        let problem = match sees_totals {
+            true => found.to_string(),
+            false => format!("pools reserve more {} than the fleet has", found.resource),
+        };
+        format!("{problem}: lower the reservations, or add nodes")
+    };
+    view.pool_summaries().overcommitments.iter().filter(|found| own.of(&found.resource) > 0).map(warning).collect()
 }

@@ -137,7 +137,11 @@ async fn write(
     let unstored = call.dry_run.is_on().then(|| new.clone());
     let stored = match (call.kind.store, current) {
         (Store::Configuration(store), _) => {
-            Box::pin(store.put(call, current.map(|(object, _)| object), &new, client)).await.map(Stored::Json)
+            Box::pin(store.put(call, current.map(|(object, _)| object), &new, client)).await.map(|object| {
+                let of_status = object["status"]["warnings"].as_array().into_iter().flatten();
+                warnings.extend(of_status.filter_map(Value::as_str).map(str::to_owned));
+                Stored::Json(object)
+            })
         }
         (Store::Workloads(projection), Some((_, Some(copy)))) => {
             Box::pin(workloads::update(call, projection, (before, copy), &new, client)).await

@@ -7,6 +7,7 @@ use coordinator::handle::{Consistency, View};
 use coordinator::identity::ca::{LIFE_MS, WARN_BEFORE_MS};
 use coordinator::run::Installation;
 use engine::access::Target;
+use engine::overcommit::overcommitments;
 use protocol::access::Role;
 use protocol::api::UpkeepWarning;
 use protocol::ids::UnixMs;
@@ -19,7 +20,7 @@ use crate::errors::ApiError;
 const NOTICE_MS: u64 = 28 * 86_400_000;
 /// The percentage of a limit or a disk from which it is named.
 const FULL_PERCENT: u64 = 80;
-/// The most namespaces or tokens that are named.
+/// The most namespaces, tokens or resources that are named.
 const NAMED: usize = 8;
 /// The time after which the log repeats the warnings.
 const LOG_INTERVAL: Duration = Duration::from_secs(6 * 3_600);
@@ -67,10 +68,17 @@ fn warnings(api: &Api, view: &View<'_>) -> Vec<UpkeepWarning> {
         ("tokens", tokens(api, view)),
         ("storage", installation.and_then(|installation| storage(installation, api, view))),
         ("disk", installation.and_then(|installation| disk(installation, view))),
+        ("reservations", reservations(view)),
     ];
     all.into_iter()
         .filter_map(|(topic, message)| Some(UpkeepWarning { topic: topic.into(), message: message? }))
         .collect()
+}
+
+fn reservations(view: &View<'_>) -> Option<String> {
+    let all = overcommitments(view.state, view.capacity);
+    let named: Vec<String> = all.iter().take(NAMED).map(ToString::to_string).collect();
+    (!named.is_empty()).then(|| format!("{}: see `tidewater pools -o wide`", named.join("; ")))
 }
 
 fn issuer(installation: &Installation, view: &View<'_>) -> Option<String> {

@@ -145,3 +145,15 @@ async fn pool_move_checks_rights_and_updates_watches() {
     let event = watch.event().await.unwrap();
     assert!(event["type"] == "DELETED" && !event.to_string().contains("other"), "{event}");
 }
+
+#[tokio::test]
+async fn reservation_warning_shows_totals_only_to_viewers() {
+    let (site, bob) = site().await;
+    let spec = json!({"resources": {"gpu": {"reservation": 9}}, "access": {"admin": ["ned"]}});
+    let pool = super::object("ResourcePool", "big", spec);
+    site.create("resourcepools", pool.clone()).await;
+    assert!(site.get(&bob, "…/resourcepools/big").await.body.contains("the fleet has only 8"));
+    let own = site.ask(&site.token("ned"), "PUT", "…/resourcepools/big", &pool).await.json();
+    let warning = "pools reserve more gpu than the fleet has: lower the reservations, or add nodes";
+    assert_eq!(own["status"]["warnings"], json!([warning]));
+}

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use protocol::kubernetes::ARM;
+use protocol::kubernetes::{ARM, GPU};
 use serde::Deserialize;
 
 use super::follow::{Encoding, Followed, Selection};
@@ -43,6 +43,7 @@ pub(crate) struct WatchedNode {
     pub gpus: NodeGpus,
     pub is_cordoned: bool,
     pub is_arm: bool,
+    pub has_gpu_taint: bool,
 }
 
 /// The facts about a node's GPUs that no label tells.
@@ -122,7 +123,8 @@ impl Followed for NodeHealthObject {
         };
         let is_cordoned = self.spec.unschedulable == Some(true);
         let is_arm = self.metadata.labels.as_ref().is_some_and(|labels| labels.architecture.as_deref() == Some(ARM));
-        Some(WatchedNode { health: self.health(), gpus, is_cordoned, is_arm })
+        let has_gpu_taint = self.spec.taints.iter().flatten().any(|taint| taint.key == GPU);
+        Some(WatchedNode { health: self.health(), gpus, is_cordoned, is_arm, has_gpu_taint })
     }
 }
 

@@ -230,7 +230,9 @@ impl Store {
 
     fn put_node(&mut self, key: Key, mut node: Result<ClusterNode, String>) {
         if let Ok(node) = &mut node {
-            node.traits.taints.retain(|taint| !self.tolerations.iter().any(|toleration| toleration.tolerates(taint)));
+            for taints in [&mut node.traits.taints, &mut node.traits.gpu_taints] {
+                taints.retain(|taint| !self.tolerations.iter().any(|toleration| toleration.tolerates(taint)));
+            }
         }
         if self.nodes.get(&key) == Some(&node) {
             return;

@@ -148,6 +148,7 @@ pub(super) fn node(object: &NodeObject, rules: &[ModelRule]) -> Result<ClusterNo
     let traits = NodeTraits {
         // Coordinators take a closed node with taints for one that only those close.
         taints: if closed.is_some() { vec![] } else { untolerated_taints(object) },
+        gpu_taints: taints(object).filter(|taint| taint.key == GPU).collect(),
         labels: reported.map(|(key, value)| (key.clone(), value.clone())).collect(),
         gpu_condition: conditions.find_map(|condition| gpu_condition(&condition.kind, &condition.status)),
         resources: extended.filter_map(|(resource, value)| Some((resource.to_string(), units(value)?))).collect(),
@@ -169,7 +170,7 @@ fn taints(object: &NodeObject) -> impl Iterator<Item = Taint> {
     })
 }
 
-/// Pods tolerate the taint of GPU nodes, and that of the architecture that the planner chose for them.
+/// Pods tolerate the taints for GPUs and for Arm if the planner chose such nodes for them.
 fn untolerated_taints(object: &NodeObject) -> Vec<Taint> {
     let is_tolerated = |taint: &Taint| taint.key == GPU || (taint.key == ARCH && taint.effect == "NoSchedule");
     taints(object).filter(|taint| !is_tolerated(taint)).collect()

@@ -69,7 +69,8 @@ pub struct KubernetesArgs {
     /// A label for these pods, with the same replacements
     #[arg(long = "pod-label", requires = "kubernetes", value_name = "NAME=VALUE")]
     pub pod_labels: Vec<Annotation>,
-    /// A taint that these pods tolerate, such as sku=gpu:NoSchedule; may be repeated
+    /// A taint that these pods tolerate, such as sku=gpu:NoSchedule; may be repeated. With nvidia.com/gpu,
+    /// jobs without GPUs may use GPU nodes that have this taint
     #[arg(long = "toleration", requires = "kubernetes", value_name = "KEY[=VALUE][:EFFECT]")]
     pub tolerations: Vec<Toleration>,
     /// The Kubernetes scheduler for these pods [default: the cluster's default]

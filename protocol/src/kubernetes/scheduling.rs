@@ -8,12 +8,12 @@ use std::str::FromStr;
 use record::Record;
 use serde::{Deserialize, Serialize};
 
-use super::{ARCH, ARM, PodRules};
+use super::{ARCH, ARM, GPU, PodRules};
 
 /// The properties of a node that decide which pods may use it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Record)]
 pub struct NodeTraits {
-    /// The taints that keep pods away, except those that all of Tidewater's pods tolerate.
+    /// The taints that keep pods away, except those for which the agent adds a toleration.
     pub taints: Vec<Taint>,
     /// Its labels, as far as they are [`REPORTED_LABELS`](super::REPORTED_LABELS).
     pub labels: BTreeMap<String, String>,
@@ -23,6 +23,11 @@ pub struct NodeTraits {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[n(3, default)]
     pub gpu_condition: Option<String>,
+    /// The taints that reserve it for jobs with GPUs. Unlike `taints`, they are no hard rule: the agent adds a
+    /// toleration to any job that is placed here.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[n(4, default)]
+    pub gpu_taints: Vec<Taint>,
 }
 
 /// A taint of a node.
@@ -184,6 +189,11 @@ pub struct PodConstraints {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[n(5, default, level = 7)]
     pub rules: Option<Box<PodRules>>,
+    /// True if it must also tolerate a node's [`gpu_taints`](NodeTraits::gpu_taints). Only the planner sets this, in
+    /// its own copy of a gang.
+    #[serde(skip)]
+    #[n(skip)]
+    pub honors_gpu_taints: bool,
 }
 
 impl PodConstraints {
@@ -228,6 +238,9 @@ impl fmt::Display for Mismatch<'_> {
             }
             Mismatch::Label(requirement) => write!(f, "don't match its selector {requirement}"),
             Mismatch::Resource(resource) => write!(f, "offer too little {resource}"),
+            Mismatch::Taint(taint) if taint.key == GPU => {
+                write!(f, "are kept for GPU jobs by the taint {taint}, which it does not tolerate")
+            }
             Mismatch::Taint(taint) => write!(f, "have the taint {taint}, which it does not tolerate"),
         }
     }
@@ -262,7 +275,8 @@ impl NodeTraits {
 
     /// Returns the first taint that a pod with these constraints does not tolerate.
     pub fn untolerated(&self, pod: Option<&PodConstraints>) -> Option<&Taint> {
-        self.taints.iter().find(|taint| !pod.is_some_and(|pod| pod.tolerates(taint)))
+        let gpu_taints = if pod.is_some_and(|pod| pod.honors_gpu_taints) { &self.gpu_taints[..] } else { &[] };
+        self.taints.iter().chain(gpu_taints).find(|taint| !pod.is_some_and(|pod| pod.tolerates(taint)))
     }
 }
 

@@ -199,10 +199,12 @@ fn node_summary_includes_scheduling_constraints() {
     let found = node(json!({"spec": {"taints": taints}, "status": {"allocatable": {"rdma/ib": "1k"}}})).unwrap();
     assert_eq!((found.closed, found.max_pods), (None, 110));
     assert_eq!(found.traits.taints.iter().map(ToString::to_string).collect::<Vec<_>>(), ["team=a:NoSchedule"]);
+    assert!(found.traits.gpu_taints.iter().map(ToString::to_string).eq(["nvidia.com/gpu:NoSchedule"]));
     assert!(found.traits.labels.keys().eq(["nvidia.com/gpu.product"]));
     assert_eq!(found.traits.resources, [("rdma/ib".to_owned(), 1000)].into());
     let cordoned = node(json!({"spec": {"taints": taints, "unschedulable": true}})).unwrap();
     assert_eq!(cordoned.traits.taints, []);
+    assert_eq!(cordoned.traits.gpu_taints, found.traits.gpu_taints);
 }
 
 #[test]

@@ -120,6 +120,11 @@ impl ObservedNodes {
         self.lock().get(name).is_none_or(|node| node.is_arm)
     }
 
+    /// Returns true unless a node is known not to be tainted for GPUs.
+    pub(super) fn may_have_gpu_taint(&self, name: &str) -> bool {
+        self.lock().get(name).is_none_or(|node| node.has_gpu_taint)
+    }
+
     /// Returns those of these nodes that are not healthy.
     pub(super) async fn troubles(&self, api: &ApiClient, names: BTreeSet<&str>) -> NodeTroubles {
         let mut troubles = NodeTroubles::new();

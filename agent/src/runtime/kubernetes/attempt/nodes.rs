@@ -88,6 +88,7 @@ pub(super) fn of_gang(
             placement.nodes.iter().filter_map(|share| Some(&**nodes.get(&share.node)?)).collect();
         let mut group = of_group(&nodes, model, rules);
         let planned = placement.nodes.iter().map(|share| share.node.as_str());
+        group.lacks_gpu_taint = !planned.clone().any(|node| observed.may_have_gpu_taint(node));
         match model.map(|_| observed.lookalikes(&planned.collect())).unwrap_or_default() {
             many if many.len() > MAX_EXCLUDED => group.selectors.clear(),
             few => group.excluded = few,
@@ -111,7 +112,7 @@ fn of_group(nodes: &[&NodeObject], model: Option<&Sku>, rules: &[ModelRule]) -> 
             }
             // Only its readings name its GPUs, or nothing does. No other node is known to be like it.
             (None, Some(host)) => hosts.push(host.to_owned()),
-            (None, None) => return GroupNodes { selectors: vec![], zones, has_arm, excluded: vec![] },
+            (None, None) => return GroupNodes { zones, has_arm, ..GroupNodes::default() },
         }
     }
     if !hosts.is_empty() {
@@ -121,5 +122,5 @@ fn of_group(nodes: &[&NodeObject], model: Option<&Sku>, rules: &[ModelRule]) -> 
             values: hosts,
         }]);
     }
-    GroupNodes { selectors: selectors.into_iter().collect(), zones, has_arm, excluded: vec![] }
+    GroupNodes { selectors: selectors.into_iter().collect(), zones, has_arm, ..GroupNodes::default() }
 }

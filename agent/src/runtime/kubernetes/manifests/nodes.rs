@@ -154,8 +154,18 @@ impl Layout<'_> {
         let accelerator = placement.and_then(|placement| placement.sku.as_ref()?.resource());
         // GKE taints its Arm nodes.
         let arm = self.nodes.values().any(|nodes| nodes.has_arm).then_some(ARCH);
-        let of_resources = [GPU].into_iter().chain(accelerator).chain(extended).chain(arm).map(Toleration::of_resource);
+        // No room is planned for a pod that is no member, so it may need any node.
+        let gpu = placement.is_none_or(|placement| self.may_use_gpu_nodes(placement)).then_some(GPU);
+        let of_resources = gpu.into_iter().chain(accelerator).chain(extended).chain(arm).map(Toleration::of_resource);
         of_resources.chain(self.settings.tolerations.iter().cloned()).map(toleration).collect()
+    }
+
+    /// Returns true if the job has GPUs, or if the planner may choose nodes for a group that are tainted for them.
+    /// The later nodes of an elastic group are unknown, and its template can't be changed.
+    fn may_use_gpu_nodes(&self, placement: &GroupPlacement) -> bool {
+        self.order.placement.iter().any(|group| group.each.gpu_milli > 0)
+            || self.is_elastic(placement)
+            || !self.nodes.get(&placement.group).is_some_and(|nodes| nodes.lacks_gpu_taint)
     }
 }
 

@@ -62,6 +62,9 @@ pub struct GroupNodes {
     /// Nodes that the selectors may match, although their GPUs are not like those of the placement.
     #[n(3, default)]
     pub excluded: Vec<String>,
+    /// True if it is known that none of them is tainted for GPUs.
+    #[n(4, default)]
+    pub lacks_gpu_taint: bool,
 }
 
 /// Devices by group. A group that is not in the map has whole GPUs of the device plugin, or none.

@@ -69,3 +69,16 @@ fn the_zone_does_not_compete_with_planned_nodes() {
         json!([100, 100, 1])
     );
 }
+
+#[test]
+fn cpu_job_tolerates_gpu_taint_only_where_planned() {
+    let tolerates = |limits: Value, lacks_gpu_taint: bool| {
+        let order = job(limits, json!({}));
+        let mut context = on_gke(&order);
+        context.gang_nodes.values_mut().for_each(|nodes| nodes.lacks_gpu_taint = lacks_gpu_taint);
+        pod(&order, &context)["spec"]["tolerations"].to_string().contains("nvidia.com/gpu")
+    };
+    assert!(!tolerates(json!({"cpu": 1}), true));
+    assert!(tolerates(json!({"cpu": 1}), false));
+    assert!(tolerates(json!({"nvidia.com/gpu": 1}), true));
+}

@@ -24,6 +24,7 @@ use super::obstacles::unmet_requirement;
 use super::price::affordable_gangs;
 use super::requirements::Requirements;
 use crate::capacity::NodeCapacity;
+use crate::state::Workload;
 
 /// Returns a gang with its architecture as a selector, or `None` if it may use any nodes. `companion` is the only
 /// cluster where it may run, if there is one.
@@ -35,22 +36,35 @@ pub(crate) fn with_architecture(
     companion: Option<&ClusterName>,
 ) -> Option<Vec<GroupNeed>> {
     let Cow::Owned(gang) = with_default(requirements.spec, gang) else { return None };
-    let could_hold = |(name, target): (&ClusterName, &mut TargetCluster<'_>)| {
-        if companion.is_some_and(|cluster| cluster != name)
-            || unmet_requirement(&target.cluster.info, requirements, framework).is_some()
-        {
-            return false;
-        }
-        // After a restart, the frame of an Arm cluster may be the first to arrive.
-        if target.frame.is_none() {
-            return target.cluster.lost_since.is_none();
-        }
-        affordable_gangs(target, requirements.spec, &gang).iter().any(|form| {
-            let shapes = target.shapes(form, ModelOrder::InOrder, requirements.workload);
-            fit(target.empty(), &AllNodes, &shapes, &BestFit) != Fit::No
-        })
-    };
-    targets.iter_mut().any(could_hold).then_some(gang)
+    let holds = |target| could_ever_hold(target, requirements, framework, &gang, companion);
+    targets.values_mut().any(holds).then_some(gang)
+}
+
+/// Returns true if a gang permits a cluster, and may fit there once it is empty.
+pub(super) fn could_ever_hold(
+    target: &mut TargetCluster<'_>,
+    requirements: &Requirements<'_>,
+    framework: Framework,
+    gang: &[GroupNeed],
+    companion: Option<&ClusterName>,
+) -> bool {
+    let info = &target.cluster.info;
+    if companion.is_some_and(|cluster| *cluster != info.name)
+        || unmet_requirement(info, requirements, framework).is_some()
+    {
+        return false;
+    }
+    // After a restart, the frames of less suitable clusters may be the first to arrive.
+    if target.frame.is_none() {
+        return target.cluster.lost_since.is_none();
+    }
+    affordable_gangs(target, requirements.spec, gang).iter().any(|form| fits_empty(target, form, requirements.workload))
+}
+
+/// Returns true if a gang may fit in a cluster once it is empty.
+pub(super) fn fits_empty(target: &mut TargetCluster<'_>, gang: &[GroupNeed], owner: Option<&Workload>) -> bool {
+    let shapes = target.shapes(gang, ModelOrder::InOrder, owner);
+    fit(target.empty(), &AllNodes, &shapes, &BestFit) != Fit::No
 }
 
 /// Returns a gang with the architectures of the table above.

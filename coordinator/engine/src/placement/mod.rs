@@ -7,7 +7,7 @@
 //! | `evaluation`, `requirements`, `obstacles`, `exclusions`, `avoidance`, `price` | whether a cluster is feasible for a gang, and if not, why |
 //! | `fit`, `accepted_models`, `assignment`, `exact_search` | whether a gang fits into free capacity, and on which nodes |
 //! | `filters` | the filters of kube-scheduler that are checked node by node |
-//! | `zones`, `architecture` | keeping a gang in one zone, and off Arm nodes |
+//! | `zones`, `architecture`, `gpu_taints` | keeping a gang in one zone, off Arm nodes, and off GPU nodes |
 //! | `score`, `waste`, `model_demand`, `cutting_stock` | which of several placements is best |
 //! | `ranking` | the best nodes of a cluster for a group, without a look at all of them |
 //! | `decision` | the reasons that a binding records |
@@ -27,6 +27,7 @@ pub(crate) mod filters;
 pub(crate) mod fit;
 pub(crate) mod free_capacity;
 pub(crate) mod free_resources;
+pub(crate) mod gpu_taints;
 mod model_demand;
 pub(crate) mod models;
 mod node_classes;

@@ -18,10 +18,10 @@ pub(crate) type ProfileId = u32;
 type Profile = (Option<Zone>, Option<Arc<NodeTraits>>);
 
 /// The properties in which the nodes of a profile agree.
-type ProfileKey<'n> = (Option<&'n Zone>, Option<(&'n [Taint], Option<&'n String>)>);
+type ProfileKey<'n> = (Option<&'n Zone>, Option<(&'n [Taint], &'n [Taint], Option<&'n String>)>);
 
 fn key<'n>(zone: &'n Option<Zone>, traits: &'n Option<Arc<NodeTraits>>) -> ProfileKey<'n> {
-    (zone.as_ref(), traits.as_ref().map(|traits| (&traits.taints[..], traits.labels.get(ARCH))))
+    (zone.as_ref(), traits.as_ref().map(|traits| (&traits.taints[..], &traits.gpu_taints[..], traits.labels.get(ARCH))))
 }
 
 /// The profiles of one cluster.
@@ -30,6 +30,7 @@ pub(crate) struct NodeProfiles {
     /// Sorted.
     all: Vec<Profile>,
     has_taints: bool,
+    has_gpu_taints: bool,
     has_arm: bool,
 }
 
@@ -39,8 +40,14 @@ impl NodeProfiles {
         let all: Vec<Profile> = all.into_values().map(|node| (node.zone.clone(), node.traits.clone())).collect();
         let traits = || all.iter().filter_map(|(_, traits)| traits.as_deref());
         let has_taints = traits().any(|traits| !traits.taints.is_empty());
+        let has_gpu_taints = traits().any(|traits| !traits.gpu_taints.is_empty());
         let has_arm = traits().any(NodeTraits::is_arm);
-        Self { all, has_taints, has_arm }
+        Self { all, has_taints, has_gpu_taints, has_arm }
+    }
+
+    /// Returns true if any node is tainted for GPUs.
+    pub(crate) fn has_gpu_taints(&self) -> bool {
+        self.has_gpu_taints
     }
 
     /// Returns true if any node is an Arm machine.

@@ -305,8 +305,12 @@ fn counts_devices(facts: &ClusterFacts, class: &str) -> bool {
 /// Returns true if a node and its pods take part in a spread constraint.
 fn is_eligible(spread: &SpreadConstraint, pod: &PodConstraints, view: NodeView<'_>) -> bool {
     let mut all = pod.rules.iter().flat_map(|rules| &rules.spread);
-    let mut taints = view.node.taints().iter().chain(view.facts.into_iter().flat_map(|facts| &facts.closing_taints));
+    let tolerates_node = || {
+        let mut closing = view.facts.into_iter().flat_map(|facts| &facts.closing_taints);
+        view.node.traits.as_ref().is_none_or(|traits| traits.untolerated(Some(pod)).is_none())
+            && closing.all(|taint| pod.tolerates(taint))
+    };
     all.all(|constraint| view.label(&constraint.topology_key).is_some())
         && (spread.ignores_node_affinity || view.unmet(&pod.selector, &pod.terms).is_none())
-        && (!spread.honors_taints || taints.all(|taint| pod.tolerates(taint)))
+        && (!spread.honors_taints || tolerates_node())
 }

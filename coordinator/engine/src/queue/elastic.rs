@@ -25,6 +25,7 @@ use crate::placement::architecture::keep_architecture;
 use crate::placement::clusters::{ModelOrder, TargetCluster};
 use crate::placement::evaluation::{Constraints, allocate, best_placement};
 use crate::placement::free_capacity::{AVOIDED, ReservationId};
+use crate::placement::gpu_taints::keep_off_gpu_nodes;
 use crate::placement::price::cost_per_hour;
 use crate::placement::requirements::Requirements;
 use crate::placement::zones::requests_efa;
@@ -135,6 +136,7 @@ impl<'a> SchedulingPass<'a> {
             {
                 continue;
             }
+            keep_off_gpu_nodes(target, workload, std::slice::from_mut(&mut need));
             let gang = std::slice::from_ref(&need);
             let is_apart = workload.spec.placement.spread == Spread::Nodes;
             let avoided = avoids.nodes.get(&attempt.cluster);

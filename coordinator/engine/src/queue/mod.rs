@@ -93,6 +93,8 @@ pub(crate) struct SchedulingPass<'a> {
     placer: Placer<'a>,
     /// Whether any cluster has Arm nodes.
     has_arm: bool,
+    /// True if any cluster has nodes that are tainted for GPUs.
+    has_gpu_taints: bool,
     /// Whether any cluster reports its scheduling facts.
     has_facts: bool,
     /// A number for each set of anti-affinities that has selected a workload.
@@ -166,10 +168,12 @@ impl<'a> SchedulingPass<'a> {
         let reservations = ActiveReservations::restore(&mut placer, context, &ledger, &memory.reservations);
         let has_facts = placer.targets.values().any(|target| target.facts().is_some());
         let has_arm = placer.targets.values().any(|target| target.profiles().has_arm());
+        let has_gpu_taints = placer.targets.values().any(|target| target.profiles().has_gpu_taints());
         Self {
             context,
             memory,
             has_arm,
+            has_gpu_taints,
             has_facts,
             repulsions: BTreeMap::new(),
             placer,

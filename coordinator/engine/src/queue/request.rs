@@ -15,6 +15,7 @@ use super::SchedulingPass;
 use super::reservations::ReservationAccess;
 use crate::placement::architecture::with_architecture;
 use crate::placement::evaluation::{InfeasibleCluster, obstacles};
+use crate::placement::gpu_taints::off_gpu_nodes;
 use crate::placement::requirements::Requirements;
 use crate::quarantine::TenantId;
 use crate::quota::admission::AdmissionRequest;
@@ -127,6 +128,9 @@ impl<'a> SchedulingPass<'a> {
         let cluster = companion.as_ref().map(|(_, cluster)| cluster);
         let selecting =
             self.has_arm.then(|| with_architecture(targets, &requirements, framework, &class.gang, cluster));
+        let gang = selecting.flatten().map_or(Cow::Borrowed(&class.gang[..]), Cow::Owned);
+        let narrowed =
+            self.has_gpu_taints.then(|| off_gpu_nodes(targets, &requirements, framework, &gang, cluster, now));
         let end = self.reservations.expected_end(self.context, workload);
         let admission = AdmissionRequest {
             preemptible: class.preemptible,
@@ -139,7 +143,7 @@ impl<'a> SchedulingPass<'a> {
         Ok(PlacementRequest {
             workload,
             class,
-            gang: selecting.flatten().map_or(Cow::Borrowed(&class.gang[..]), Cow::Owned),
+            gang: narrowed.flatten().map_or(gang, Cow::Owned),
             framework,
             requirements,
             companion,

@@ -19,6 +19,7 @@ use crate::placement::clusters::TargetCluster;
 use crate::placement::evaluation::allocate;
 use crate::placement::fit::Scorer;
 use crate::placement::free_capacity::{AVOIDED, ReservationId};
+use crate::placement::gpu_taints::keep_off_gpu_nodes;
 use crate::placement::price::affordable_gangs;
 use crate::quota::admission::Ledger;
 use crate::state::usage::{holds, needs};
@@ -86,6 +87,7 @@ impl Rehearsal<'_, '_> {
                 keep_architecture(need, target.nodes_of(std::slice::from_ref(placed)).into_iter());
             }
         }
+        keep_off_gpu_nodes(target, workload, &mut gang);
         affordable_gangs(target, &workload.spec, &gang).into_iter().any(|option| self.place(target, workload, &option))
     }
 

@@ -13,6 +13,7 @@ mod edits;
 mod filters;
 mod fuzzed;
 mod golden_bytes;
+mod gpu_taints;
 mod histories;
 mod hostile;
 mod idle;

@@ -18,7 +18,7 @@ use crate::support::one_cluster::OneCluster;
 use crate::support::{batch, elastic, group, info, key, node, ray, resources, uid};
 
 /// Returns a node whose name is its zone, a dash and anything.
-fn machine(name: &str, model: Option<&str>, architecture: &str) -> NodeCapacity {
+pub fn machine(name: &str, model: Option<&str>, architecture: &str) -> NodeCapacity {
     let labels = [(ARCH.to_owned(), architecture.to_owned())].into();
     let traits = NodeTraits { labels, resources: [(EFA.to_owned(), 4)].into(), ..NodeTraits::default() };
     NodeCapacity {
@@ -32,7 +32,7 @@ fn h100(names: &[&str]) -> Vec<NodeCapacity> {
     names.iter().map(|name| machine(name, Some("H100"), "amd64")).collect()
 }
 
-fn world(clusters: Vec<Vec<NodeCapacity>>) -> OneCluster {
+pub fn world(clusters: Vec<Vec<NodeCapacity>>) -> OneCluster {
     let mut world = OneCluster::new(0, 8, &[], 0);
     world.state.level = Level::LATEST;
     for (number, nodes) in (1..).zip(clusters) {
@@ -43,7 +43,7 @@ fn world(clusters: Vec<Vec<NodeCapacity>>) -> OneCluster {
     world
 }
 
-fn join(world: &mut OneCluster, name: &str) {
+pub fn join(world: &mut OneCluster, name: &str) {
     let mut info = info(name, "eu-west");
     info.manifests = info.frameworks.clone();
     let join = Command::Join { info, incarnation: Incarnation(1), last_command: CommandNumber(0), attempts: vec![] };
@@ -51,14 +51,14 @@ fn join(world: &mut OneCluster, name: &str) {
 }
 
 /// Submits a workload, plans, and returns its nodes.
-fn place(world: &mut OneCluster, name: &str, spec: WorkloadSpec) -> Vec<String> {
+pub fn place(world: &mut OneCluster, name: &str, spec: WorkloadSpec) -> Vec<String> {
     world.apply(Command::Submit { key: key(name), uid: uid(name), spec: spec.into() }).unwrap();
     let plan = world.plan();
     let groups = plan.bindings.iter().filter(|binding| binding.key == key(name)).flat_map(|binding| &binding.placement);
     groups.flat_map(|group| &group.nodes).map(|share| share.node.to_string()).collect()
 }
 
-fn why(world: &OneCluster, name: &str) -> String {
+pub fn why(world: &OneCluster, name: &str) -> String {
     let why = explain(&world.state, &world.fleet.capacity, &world.memory, UnixMs(world.now_ms), &key(name)).unwrap();
     let clusters = why.waiting.iter().flat_map(|waiting| &waiting.candidates).map(ToString::to_string);
     clusters.chain(why.cures).collect::<Vec<_>>().join("\n")

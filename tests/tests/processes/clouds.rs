@@ -54,10 +54,12 @@ pub fn run_gpu_jobs(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     scene.arm_is_used_on_request()?;
     scene.efa_stays_in_one_zone()?;
     scene.sick_gpus_wait_for_their_repair()?;
+    scene.cpu_jobs_stay_off_gpu_nodes()?;
     // Only pods that are not pinned can stray.
     federation.agent(0)?.terminate()?;
-    federation.agent_arguments.extend(["--pin", "preferred"].map(str::to_owned));
+    federation.agent_arguments.extend(["--pin", "preferred", "--toleration", GPU].map(str::to_owned));
     federation.start_agent(0)?;
+    scene.agent_toleration_opens_gpu_nodes()?;
     scene.pods_avoid_nodes_that_only_look_alike()?;
     for name in scene.api.workloads()?.keys() {
         scene.api.cancel(name)?;
@@ -215,6 +217,35 @@ impl Scenario<'_> {
         self.add(&[in_zone("efa-c", "us-east-1b")])?;
         let pods = self.pods("efa")?;
         ensure!(pods.iter().all(|pod| pod["spec"]["nodeName"] != "efa-a-0"), "{pods:#?}");
+        Ok(())
+    }
+
+    /// Leaves the job `cpu-waiting` in the queue.
+    fn cpu_jobs_stay_off_gpu_nodes(&self) -> anyhow::Result<()> {
+        let rack = json!({"example.com/rack": "mixed"});
+        let mut small = node("small", rack.clone(), 0);
+        small["status"]["allocatable"]["cpu"] = json!("4");
+        let mut tainted = node("tainted", rack.clone(), 1);
+        tainted["metadata"]["labels"][GKE_ACCELERATOR] = json!("nvidia-tesla-t4");
+        tainted["spec"]["taints"] = json!([{"key": GPU, "value": "present", "effect": "NoSchedule"}]);
+        self.add(&[small, tainted])?;
+        let cpu_job = |name: &str, cores: u32| job(name, 1, rack.clone(), json!({"cpu": cores}));
+        let mut tolerating = cpu_job("cpu-tolerating", 3);
+        tolerating["spec"]["template"]["spec"]["tolerations"] = json!([{"key": GPU, "operator": "Exists"}]);
+        for (job, node) in
+            [(cpu_job("cpu-small", 3), "small-0"), (cpu_job("cpu-large", 5), "tainted-0"), (tolerating, "tainted-0")]
+        {
+            let pod = &self.pods(&self.submit(&job)?)?[0]["spec"];
+            ensure!(pod["nodeName"] == node, "{pod:#}");
+            ensure!(pod["tolerations"].to_string().contains(GPU) == (node == "tainted-0"), "{pod:#}");
+        }
+        self.submit(&cpu_job("cpu-waiting", 3))?;
+        self.until_printed(&["why", "cpu-waiting"], "are kept for GPU jobs")
+    }
+
+    fn agent_toleration_opens_gpu_nodes(&self) -> anyhow::Result<()> {
+        let pods = self.pods("cpu-waiting")?;
+        ensure!(pods[0]["spec"]["nodeName"] == "tainted-0", "{pods:#?}");
         Ok(())
     }
 

@@ -124,6 +124,7 @@ fn node(rng: &mut ChaCha8Rng, row: usize) -> Result<NodeCapacity> {
         foreign: 0,
         activity_percent: Some(if whole == GPUS { 0 } else { rng.random_range(0..=100) }),
         held_activity: None,
+        idle_attempts: None,
     })
 }
 

@@ -12,7 +12,7 @@ use record::schema::{Field, Shape};
 use record::{Fault, Reader, Record, Schema, Writer};
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{CommandNumber, NodeName, Zone};
+use crate::ids::{AttemptId, CommandNumber, NodeName, Zone};
 use crate::kubernetes::NodeTraits;
 use crate::sku::Sku;
 
@@ -24,6 +24,13 @@ pub const MEMORY_UNKNOWN: u32 = u32::MAX;
 pub const ANY_PODS: u16 = u16::MAX;
 /// The largest number of nodes in a cluster.
 pub const MAX_NODES: usize = 250_000;
+/// Devices whose activity is below this count as idle, in percent.
+pub const IDLE_PERCENT: u8 = 5;
+
+/// Returns true if the holder of `gpu_milli` thousandths of a GPU is idle even if all of this activity is its own.
+pub fn is_idle_share(activity_percent: u32, gpu_milli: u64) -> bool {
+    u64::from(activity_percent) * 1000 < gpu_milli.saturating_mul(IDLE_PERCENT.into())
+}
 
 /// The source of a node's device data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Record)]
@@ -186,7 +193,7 @@ pub struct Columns {
     #[n(17, default)]
     #[serde(default)]
     pub traits: Vec<Arc<NodeTraits>>,
-    /// The node's traits: 0 if they are unknown, else their index in `traits` + 1. This and the following
+    /// The node's traits: 0 if they are unknown, else their index in `traits` + 1. This and the next two
     /// columns are empty outside Kubernetes.
     #[n(18, default)]
     #[serde(default)]
@@ -199,6 +206,10 @@ pub struct Columns {
     #[n(20, default)]
     #[serde(default)]
     pub free_pods: Vec<u16>,
+    /// The attempts whose GPUs on the node are certainly idle. Agents before 0.3.0 don't send this column.
+    #[n(21, default)]
+    #[serde(default)]
+    pub idle_attempts: Vec<Vec<AttemptId>>,
 }
 
 impl Columns {
@@ -372,6 +383,10 @@ pub struct Delta {
     #[n(9, default)]
     #[serde(default)]
     pub free_pods: Changes<u16>,
+    /// By node.
+    #[n(10, default)]
+    #[serde(default)]
+    pub idle_attempts: Changes<Vec<AttemptId>>,
 }
 
 /// A frame of a cluster's capacity stream.

@@ -354,6 +354,7 @@ fn summed(node: &NodeStatus) -> NodeCapacity {
         foreign: count(DeviceState::Foreign) as u16,
         activity_percent: known.iter().sum::<u32>().checked_div(known.len() as u32).map(|mean| mean as u8),
         held_activity: held(node),
+        idle_attempts: None,
     }
 }
 

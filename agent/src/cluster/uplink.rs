@@ -99,6 +99,7 @@ impl Uplink {
             free_cpu_milli: changes(&changed.free_cpu_milli, |row| table.node_values(row).free_cpu_milli),
             free_memory_mib: changes(&changed.free_memory_mib, |row| table.node_values(row).free_memory_mib),
             free_pods: changes(&changed.free_pods, |row| table.node_values(row).free_pods),
+            idle_attempts: changes(&changed.idle_attempts, |row| table.idle_attempts(row).to_vec()),
             device_state: changes(&changed.device_state, |at| table.device_values(at).state),
             activity: changes(&changed.activity, |at| table.device_values(at).activity),
             memory_moved_mib: changes(&changed.memory_used_mib, |at| {

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
+pub use protocol::capacity::IDLE_PERCENT;
 use protocol::capacity::{ANY_PODS, NodeState, Sharing, Source};
-use protocol::ids::{ClusterName, CommandNumber, NodeName, Zone};
+use protocol::ids::{AttemptId, ClusterName, CommandNumber, NodeName, Zone};
 use protocol::kubernetes::{NodeTraits, Taint};
 use protocol::resources::Resources;
 use protocol::sku::Sku;
@@ -15,8 +16,6 @@ use crate::facts::ClusterFacts;
 
 /// The age from which on a frame is too old for placements, in ms.
 pub const FRESH_MS: u64 = 10_000;
-/// Devices whose activity is below this count as idle, in percent.
-pub const IDLE_PERCENT: u8 = 5;
 /// An attempt that has run for less than this is never called idle, in ms: it may still be loading.
 pub const IDLE_AFTER_MS: u64 = 60_000;
 
@@ -158,6 +157,8 @@ pub struct NodeCapacity {
     /// The total activity of all devices that attempts hold, in percent. `None` if there are none,
     /// or if not all of them are measured.
     pub held_activity: Option<u32>,
+    /// The attempts whose GPUs on this node are certainly idle. `None` if the agent is older than 0.3.0.
+    pub idle_attempts: Option<Arc<[AttemptId]>>,
 }
 
 impl NodeCapacity {
@@ -192,6 +193,7 @@ impl NodeCapacity {
             foreign: 0,
             activity_percent: None,
             held_activity: None,
+            idle_attempts: None,
         }
     }
 }

@@ -1,9 +1,11 @@
 //! The capacity of a cluster in columns, as they are sent, with marks for rows that the planner has
 //! not seen yet.
 
+use std::sync::Arc;
+
 use engine::capacity::{NodeCapacity, Nodes};
 use protocol::capacity::{ANY_PODS, Columns, DeviceState, Snapshot};
-use protocol::ids::CommandNumber;
+use protocol::ids::{AttemptId, CommandNumber};
 use protocol::resources::Resources;
 
 /// The capacity of a cluster.
@@ -105,6 +107,10 @@ impl CapacityTable {
         held.map(|(_, activity)| known(*activity)).reduce(|sum, more| Some(sum? + more?)).flatten()
     }
 
+    fn idle_attempts(&self, row: usize) -> Option<&[AttemptId]> {
+        self.columns.idle_attempts.get(row).map(Vec::as_slice)
+    }
+
     fn node(&self, row: usize) -> NodeCapacity {
         let devices = self.devices_of(row);
         let states = &self.columns.device_state[devices.clone()];
@@ -127,6 +133,7 @@ impl CapacityTable {
             foreign: count(DeviceState::Foreign),
             activity_percent: self.activity_percent(devices.clone()),
             held_activity: self.held_activity(devices),
+            idle_attempts: self.idle_attempts(row).map(Arc::from),
         }
     }
 
@@ -171,5 +178,8 @@ impl CapacityTable {
         (node.ghosts, node.sick, node.foreign) = (ghosts, sick, foreign);
         node.activity_percent = self.activity_percent(range.clone());
         node.held_activity = self.held_activity(range);
+        if node.idle_attempts.as_deref() != self.idle_attempts(row) {
+            node.idle_attempts = self.idle_attempts(row).map(Arc::from);
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! Validation and storage of capacity frames. A frame is validated completely before any of it is
-//! stored. Storing takes one pass per column without allocations. This is the coordinator's hottest
-//! path.
+//! stored. Storing takes one pass per column, and allocates only for lists of idle attempts. This is the
+//! coordinator's hottest path.
 
 use std::collections::BTreeSet;
 
@@ -113,10 +113,13 @@ fn check_columns(columns: &Columns) -> Result<(), IntakeError> {
         ("free_cpu_milli", columns.free_cpu_milli.len()),
         ("free_memory_mib", columns.free_memory_mib.len()),
     ];
-    let optional =
-        [("node_traits", &columns.node_traits), ("max_pods", &columns.max_pods), ("free_pods", &columns.free_pods)];
-    let optional =
-        optional.into_iter().map(|(column, values)| (column, values.len())).filter(|(_, length)| *length > 0);
+    let optional = [
+        ("node_traits", columns.node_traits.len()),
+        ("max_pods", columns.max_pods.len()),
+        ("free_pods", columns.free_pods.len()),
+        ("idle_attempts", columns.idle_attempts.len()),
+    ];
+    let optional = optional.into_iter().filter(|(_, length)| *length > 0);
     for (column, length) in node_columns.into_iter().chain(optional) {
         if length != nodes {
             return Err(malformed(format!("column {column} has {length} values for {nodes} nodes")));
@@ -160,6 +163,7 @@ fn check_delta(delta: &Delta, table: &CapacityTable) -> Result<(), IntakeError> 
     check("free_cpu_milli", &delta.free_cpu_milli, nodes)?;
     check("free_memory_mib", &delta.free_memory_mib, nodes)?;
     check("free_pods", &delta.free_pods, table.columns.free_pods.len() as u64)?;
+    check("idle_attempts", &delta.idle_attempts, table.columns.idle_attempts.len() as u64)?;
     check("device_state", &delta.device_state, devices)?;
     check("activity", &delta.activity, devices)?;
     check_left(&delta.left_milli.values)?;
@@ -195,6 +199,7 @@ fn apply(table: &mut CapacityTable, delta: &Delta) {
         && delta.free_cpu_milli.is_empty()
         && delta.free_memory_mib.is_empty()
         && delta.free_pods.is_empty()
+        && delta.idle_attempts.is_empty()
         && delta.device_state.is_empty()
         && delta.activity.is_empty()
         && delta.left_milli.is_empty());
@@ -204,6 +209,7 @@ fn apply(table: &mut CapacityTable, delta: &Delta) {
     write(&mut columns.free_cpu_milli, &delta.free_cpu_milli, &mut mark);
     write(&mut columns.free_memory_mib, &delta.free_memory_mib, &mut mark);
     write(&mut columns.free_pods, &delta.free_pods, &mut mark);
+    write(&mut columns.idle_attempts, &delta.idle_attempts, &mut mark);
     let mut mark_device = |device: usize| mark(row_of[device] as usize);
     write(&mut columns.device_state, &delta.device_state, &mut mark_device);
     write(&mut columns.activity, &delta.activity, &mut mark_device);
@@ -216,11 +222,11 @@ fn apply(table: &mut CapacityTable, delta: &Delta) {
     }
 }
 
-fn write<T: Copy>(column: &mut [T], changes: &Changes<T>, mut mark: impl FnMut(usize)) {
+fn write<T: Clone>(column: &mut [T], changes: &Changes<T>, mut mark: impl FnMut(usize)) {
     let mut row = 0;
     for (gap, value) in changes.gaps.iter().zip(&changes.values) {
         row += *gap as usize;
-        column[row] = *value;
+        column[row].clone_from(value);
         mark(row);
         row += 1;
     }

@@ -25,6 +25,7 @@ pub(crate) fn snapshot(sequence: u64, devices: &[u16]) -> Snapshot {
             node_traits: vec![],
             max_pods: vec![],
             free_pods: vec![],
+            idle_attempts: vec![],
             skus: vec![Sku::parse("H100").unwrap(), Sku::parse("L4").unwrap()],
             sku: (0..nodes).map(|n| (n % 3) as u16).collect(),
             devices: devices.to_vec(),
@@ -115,6 +116,33 @@ fn deltas_update_only_affected_planner_state() {
     let copy = nodes(&mut fleet);
     take(&mut fleet, 1, CapacityFrame::Delta(Delta { watermark: CommandNumber(9), ..delta(5) }), 30).unwrap();
     assert_eq!(nodes(&mut fleet).as_ptr(), copy.as_ptr(), "nor does anything move where nothing changed");
+}
+
+#[test]
+fn idle_attempts_reach_planner() {
+    let id = AttemptId { workload: Uid(7), number: AttemptNumber(1) };
+    let lists = |fleet: &mut Fleet| -> Vec<_> {
+        let nodes = fleet.capacity(MonotonicMs(0)).clusters[&cluster()].nodes.iter();
+        nodes.map(|node| node.idle_attempts.as_deref().map(<[_]>::to_vec)).collect()
+    };
+    let mut fleet = Fleet::default();
+    let mut first = snapshot(1, &[2, 2]);
+    first.columns.idle_attempts = vec![vec![id]];
+    let too_short = take(&mut fleet, 1, CapacityFrame::Snapshot(first.clone()), 0);
+    assert!(matches!(too_short, Err(IntakeError::Malformed { .. })));
+    first.columns.idle_attempts.push(vec![]);
+    take(&mut fleet, 1, CapacityFrame::Snapshot(first), 0).unwrap();
+    assert_eq!(lists(&mut fleet), [Some(vec![id]), Some(vec![])]);
+
+    let idle_attempts = Changes { gaps: vec![0, 0], values: vec![vec![], vec![id]] };
+    let change = CapacityFrame::Delta(Delta { idle_attempts, ..delta(2) });
+    take(&mut fleet, 1, change.clone(), 0).unwrap();
+    assert_eq!(lists(&mut fleet), [Some(vec![]), Some(vec![id])]);
+
+    // The agent is downgraded to a release without the column.
+    take(&mut fleet, 2, CapacityFrame::Snapshot(snapshot(1, &[2, 2])), 0).unwrap();
+    assert_eq!(lists(&mut fleet), [None, None]);
+    assert_eq!(take(&mut fleet, 2, change, 0), Err(IntakeError::SnapshotWanted));
 }
 
 // Covers: fault 25.

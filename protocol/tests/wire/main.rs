@@ -9,12 +9,13 @@ use std::fmt::Write;
 use std::path::Path;
 
 use proptest::prelude::*;
-use protocol::capacity::CapacityFrame;
+use protocol::capacity::{CapacityFrame, Changes, Delta};
 use protocol::codec::{
     CodecError, HEADER_BYTES, Limited, VERSION, body_length, decode_body, decode_frame, encode_frame,
 };
 use protocol::control::{AgentMessage, CoordinatorMessage, Opening, PageAnswer};
 use protocol::identity::CertificateNotice;
+use protocol::ids::{AttemptId, AttemptNumber, Uid};
 use protocol::node::{NodeFrame, NodeOrder, NodeToken};
 use protocol::token::{TokenAnswer, TokenRequest};
 use protocol::workload::WorkloadSpec;
@@ -191,4 +192,23 @@ proptest! {
             prop_assert_eq!(decode_frame::<AgentMessage>(&again).unwrap(), other);
         }
     }
+}
+
+#[test]
+fn earlier_coordinators_skip_idle_attempts() {
+    #[derive(Record)]
+    struct EarlierDelta {
+        sequence: u64,
+    }
+
+    let attempt = AttemptId { workload: Uid(u128::MAX), number: AttemptNumber(2) };
+    let idle_attempts = Changes { gaps: vec![3, 0], values: vec![vec![attempt], vec![]] };
+    let delta = Delta { sequence: 8, idle_attempts, ..Delta::default() };
+    let mut writer = record::Writer::default();
+    delta.write(&mut writer);
+    let bytes = writer.finish().0;
+    assert_eq!(Delta::read(&mut record::Reader::new(&bytes, 4096)).unwrap(), delta);
+    let mut reader = record::Reader::new(&bytes, 4096);
+    assert_eq!(EarlierDelta::read(&mut reader).unwrap().sequence, 8);
+    assert_eq!(reader.used(), bytes.len());
 }

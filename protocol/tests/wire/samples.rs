@@ -209,11 +209,13 @@ pub fn capacity_frames() -> Vec<(&'static str, CapacityFrame)> {
         node_traits: vec![],
         max_pods: vec![],
         free_pods: vec![],
+        idle_attempts: vec![],
     };
     let delta = Delta {
         sequence: 8,
         watermark: CommandNumber(6),
         free_pods: Changes::default(),
+        idle_attempts: Changes::default(),
         state: Changes { gaps: vec![1], values: vec![NodeState::Stale] },
         free_cpu_milli: Changes { gaps: vec![0], values: vec![64_000] },
         free_memory_mib: Changes { gaps: vec![0], values: vec![524_288] },

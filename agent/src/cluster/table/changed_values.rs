@@ -29,6 +29,7 @@ pub(crate) struct ChangedValues {
     pub free_cpu_milli: Bits,
     pub free_memory_mib: Bits,
     pub free_pods: Bits,
+    pub idle_attempts: Bits,
     pub device_state: Bits,
     pub activity: Bits,
     pub memory_used_mib: Bits,
@@ -42,6 +43,7 @@ impl ChangedValues {
             free_cpu_milli: Bits::new(nodes),
             free_memory_mib: Bits::new(nodes),
             free_pods: Bits::new(nodes),
+            idle_attempts: Bits::new(nodes),
             device_state: Bits::new(devices),
             activity: Bits::new(devices),
             memory_used_mib: Bits::new(devices),
@@ -49,32 +51,54 @@ impl ChangedValues {
         }
     }
 
-    fn columns(&self) -> [&Bits; 8] {
+    fn columns(&self) -> [&Bits; 9] {
         let Self {
             state,
             free_cpu_milli,
             free_memory_mib,
             free_pods,
+            idle_attempts,
             device_state,
             activity,
             memory_used_mib,
             left_milli,
         } = self;
-        [state, free_cpu_milli, free_memory_mib, free_pods, device_state, activity, memory_used_mib, left_milli]
+        [
+            state,
+            free_cpu_milli,
+            free_memory_mib,
+            free_pods,
+            idle_attempts,
+            device_state,
+            activity,
+            memory_used_mib,
+            left_milli,
+        ]
     }
 
-    fn columns_mut(&mut self) -> [&mut Bits; 8] {
+    fn columns_mut(&mut self) -> [&mut Bits; 9] {
         let Self {
             state,
             free_cpu_milli,
             free_memory_mib,
             free_pods,
+            idle_attempts,
             device_state,
             activity,
             memory_used_mib,
             left_milli,
         } = self;
-        [state, free_cpu_milli, free_memory_mib, free_pods, device_state, activity, memory_used_mib, left_milli]
+        [
+            state,
+            free_cpu_milli,
+            free_memory_mib,
+            free_pods,
+            idle_attempts,
+            device_state,
+            activity,
+            memory_used_mib,
+            left_milli,
+        ]
     }
 
     pub fn is_empty(&self) -> bool {

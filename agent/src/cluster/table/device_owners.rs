@@ -241,17 +241,17 @@ pub(super) fn attempts_on_device(
     }
 }
 
-fn name_of(pod: &PodDevices) -> PodName {
+pub(super) fn name_of(pod: &PodDevices) -> PodName {
     PodName { namespace: pod.namespace.as_str().into(), name: pod.pod.as_str().into() }
 }
 
-fn is_named(device: &Device, uuid: &str) -> bool {
+pub(super) fn is_named(device: &Device, uuid: &str) -> bool {
     device.names.as_ref().is_some_and(|names| *names.uuid == *uuid)
 }
 
 /// Finds a device by the name that its plugin uses: its UUID, the UUID of one of its MIG devices,
 /// or its index. The parts of a shared device have a suffix with a number.
-fn find_device(devices: &[Device], id: &str) -> Option<usize> {
+pub(super) fn find_device(devices: &[Device], id: &str) -> Option<usize> {
     let device = id.split_once("::").map_or(id, |(device, _)| device);
     let is = |names: &DeviceNames| &*names.uuid == device || names.slices.iter().any(|slice| slice == device);
     let named = devices.iter().position(|d| d.names.as_deref().is_some_and(is));

@@ -6,6 +6,7 @@ mod changed_values;
 mod counted;
 mod device_owners;
 mod faults;
+mod idle;
 mod kubernetes;
 mod landing;
 mod reading;
@@ -286,6 +287,7 @@ impl Table {
             free_cpu_milli: 0,
             free_memory_mib: 0,
             free_pods: ANY_PODS,
+            idle_attempts: vec![],
         });
         self.generation += 1;
         self.reset_changes();
@@ -326,7 +328,7 @@ impl Table {
         }
     }
 
-    /// Recomputes the free resources and device states of a row.
+    /// Recomputes the free resources, idle attempts and device states of a row.
     fn refresh(&mut self, row: usize) {
         let at = &mut self.rows[row];
         let devices = &mut self.devices[at.first..at.first + at.count];
@@ -347,6 +349,11 @@ impl Table {
         if at.free_memory_mib != memory {
             at.free_memory_mib = memory;
             self.changed.free_memory_mib.mark(row);
+        }
+        let idle_attempts = idle::idle_attempts(at, devices, &self.allocations);
+        if at.idle_attempts != idle_attempts {
+            at.idle_attempts = idle_attempts;
+            self.changed.idle_attempts.mark(row);
         }
         let device_states = device_states(at, devices, &self.allocations);
         for (device, (state, left)) in device_states.into_iter().enumerate() {
@@ -386,6 +393,11 @@ impl Table {
         NodeValues { state, free_cpu_milli, free_memory_mib, free_pods }
     }
 
+    /// Returns the attempts whose GPUs on a row's node are certainly idle.
+    pub(crate) fn idle_attempts(&self, row: usize) -> &[AttemptId] {
+        &self.rows[row].idle_attempts
+    }
+
     /// Returns the values of a device for a delta.
     pub(crate) fn device_values(&self, at: usize) -> DeviceValues {
         let Device { state, activity, memory_used_mib, left_milli, .. } = self.devices[at];
@@ -408,6 +420,7 @@ impl Table {
             columns.state.push(row.state);
             columns.free_cpu_milli.push(row.free_cpu_milli);
             columns.free_memory_mib.push(row.free_memory_mib);
+            columns.idle_attempts.push(row.idle_attempts.clone());
         }
         if self.has_all_nodes() {
             let mut known = BTreeMap::new();

@@ -1,7 +1,7 @@
 //! The rows of the capacity table: nodes and their devices.
 
 use protocol::capacity::{ACTIVITY_UNKNOWN, DeviceState, MEMORY_UNKNOWN, NodeState, Sharing, Source};
-use protocol::ids::{MonotonicMs, NodeName, Zone};
+use protocol::ids::{AttemptId, MonotonicMs, NodeName, Zone};
 use protocol::node::PodDevices;
 use protocol::resources::Resources;
 use protocol::sku::Sku;
@@ -93,6 +93,7 @@ pub(super) struct Row {
     pub(super) free_cpu_milli: u64,
     pub(super) free_memory_mib: u64,
     pub(super) free_pods: u16,
+    pub(super) idle_attempts: Vec<AttemptId>,
 }
 
 /// The used and reserved resources of a node.

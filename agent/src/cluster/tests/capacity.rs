@@ -18,11 +18,11 @@ struct Mirror {
     columns: Columns,
 }
 
-fn apply<T: Copy>(column: &mut [T], changes: &Changes<T>) {
+fn apply<T: Clone>(column: &mut [T], changes: &Changes<T>) {
     let mut row = 0usize;
     for (gap, value) in changes.gaps.iter().zip(&changes.values) {
         row += *gap as usize;
-        column[row] = *value;
+        column[row] = value.clone();
         row += 1;
     }
 }
@@ -44,6 +44,7 @@ impl Mirror {
                 apply(&mut c.activity, &d.activity);
                 apply(&mut c.left_milli, &d.left_milli);
                 apply(&mut c.free_pods, &d.free_pods);
+                apply(&mut c.idle_attempts, &d.idle_attempts);
                 let mut row = 0usize;
                 for (gap, moved) in d.memory_moved_mib.gaps.iter().zip(&d.memory_moved_mib.values) {
                     row += *gap as usize;

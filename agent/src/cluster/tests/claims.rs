@@ -24,7 +24,7 @@ pub fn claimable(name: &str, devices: u32, barred: &[u32]) -> ClusterNode {
 }
 
 /// Returns the claimed devices and the workloads that have them.
-fn claims(all: &[(u32, Option<u128>)]) -> NodePods {
+pub fn claims(all: &[(u32, Option<u128>)]) -> NodePods {
     let mut pods = NodePods::default();
     for (at, workload) in all {
         let one = Resources { gpu_milli: 1_000, ..Resources::ZERO };

@@ -21,7 +21,7 @@ pub fn known(pods: &[PodDevices]) -> Option<Holders> {
 }
 
 /// Pods by name, each with its workload and the number of GPUs that it requests.
-fn pods(all: &[(&str, Option<u128>, u16)]) -> NodePods {
+pub fn pods(all: &[(&str, Option<u128>, u16)]) -> NodePods {
     let mut sums = NodePods::default();
     for &(name, workload, gpus) in all {
         let takes = Resources { gpu_milli: 1000 * u64::from(gpus), ..Resources::ZERO };

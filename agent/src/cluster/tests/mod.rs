@@ -9,6 +9,7 @@ mod counted;
 mod crash;
 mod faults;
 mod holders;
+mod idle;
 mod kubernetes;
 mod landing;
 mod nodes;

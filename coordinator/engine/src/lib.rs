@@ -9,6 +9,7 @@
 //! commands. `apply` checks these again.
 
 pub mod access;
+mod activity;
 pub mod ahead;
 pub mod capacity;
 pub mod commands;

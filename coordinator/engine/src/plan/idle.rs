@@ -1,17 +1,14 @@
 //! Workloads with an `idleTimeout` whose GPUs have been idle for longer than that.
 //!
-//! Only certain measurements count. A node reports the activity of all its allocated devices
-//! together, and not which of them are whose. So an attempt counts as idle if it would be less than
-//! [`IDLE_PERCENT`] active even if all of that activity were on its own devices. If a device has no
-//! reading, or the frame is stale or does not include the attempt yet, nothing is known. Then the
-//! time begins anew, as it does with a new leader.
+//! Only certain measurements count ([`crate::activity`]). After any doubt the time starts again, as it does with
+//! a new leader.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::LazyCell;
 
-use protocol::capacity::NodeState;
 use protocol::ids::{NodeName, UnixMs};
 
-use crate::capacity::{Capacity, IDLE_PERCENT, NodeCapacity};
+use crate::activity::{candidate_nodes, is_idle_on};
+use crate::capacity::Capacity;
 use crate::commands::IdleEnd;
 use crate::lifecycle::Phase;
 use crate::state::planner_memory::IdleSince;
@@ -28,21 +25,16 @@ pub(super) fn idle_attempts(
     for (name, frame) in capacity.clusters.iter().filter(|(_, frame)| frame.fresh) {
         let Some(cluster) = state.clusters.get(name).filter(|c| c.lost_since.is_none()) else { continue };
         let running = state.with_idle_timeout_in(name).filter(|(workload, attempt)| {
-            workload.phase == Phase::Running
-                && attempt.running_at.is_some()
-                && attempt.stop.is_none()
-                && attempt.sized_by() <= frame.watermark
-                && attempt.incarnation == cluster.incarnation
+            workload.phase == Phase::Running && attempt.stop.is_none() && attempt.incarnation == cluster.incarnation
         });
-        let running: Vec<_> = running.collect();
-        // Most clusters have none, and their nodes need not be looked at.
-        let names: BTreeSet<&NodeName> = running.iter().flat_map(|(_, a)| gpus_by_node(a).into_keys()).collect();
-        if names.is_empty() {
-            continue;
-        }
-        let nodes = frame.nodes.iter().filter(|node| names.contains(&node.name));
-        let nodes: BTreeMap<&NodeName, &NodeCapacity> = nodes.map(|node| (&node.name, node)).collect();
-        for (workload, attempt) in running.into_iter().filter(|(_, attempt)| is_idle(attempt, &nodes)) {
+        // Most clusters have no such attempts, and their nodes need not be looked at.
+        let nodes = LazyCell::new(|| candidate_nodes(frame));
+        for (workload, attempt) in running {
+            let is_idle =
+                |name: &NodeName| nodes.get(name).is_some_and(|node| is_idle_on(frame, node, workload, attempt));
+            if gpu_nodes(attempt).next().is_none() || !gpu_nodes(attempt).all(is_idle) {
+                continue;
+            }
             let key = (workload.uid, attempt.number);
             let since = before.get(&key).copied().unwrap_or(now);
             idle_since.insert(key, since);
@@ -61,26 +53,8 @@ pub(super) fn idle_attempts(
     (ends, idle_since)
 }
 
-/// Returns the GPUs that an attempt holds on each node, in thousandths.
-fn gpus_by_node(attempt: &Attempt) -> BTreeMap<&NodeName, u64> {
-    let mut held: BTreeMap<&NodeName, u64> = BTreeMap::new();
-    for group in attempt.placement.iter().filter(|group| group.each.gpu_milli > 0) {
-        for share in &group.nodes {
-            let more = group.each.times(u64::from(share.members)).gpu_milli;
-            let on_node = held.entry(&share.node).or_default();
-            *on_node = on_node.saturating_add(more);
-        }
-    }
-    held
-}
-
-/// Returns whether all GPUs of an attempt are certain to be idle.
-fn is_idle(attempt: &Attempt, nodes: &BTreeMap<&NodeName, &NodeCapacity>) -> bool {
-    let held = gpus_by_node(attempt);
-    let is_quiet = |(name, gpu_milli): (&&NodeName, &u64)| {
-        let node = nodes.get(*name).filter(|node| node.state != NodeState::Stale);
-        let limit = gpu_milli.saturating_mul(IDLE_PERCENT.into());
-        node.and_then(|node| node.held_activity).is_some_and(|sum| u64::from(sum).saturating_mul(1000) < limit)
-    };
-    !held.is_empty() && held.iter().all(is_quiet)
+/// Returns the nodes on which an attempt holds GPUs.
+fn gpu_nodes(attempt: &Attempt) -> impl Iterator<Item = &NodeName> {
+    let groups = attempt.placement.iter().filter(|group| group.each.gpu_milli > 0);
+    groups.flat_map(|group| &group.nodes).map(|share| &share.node)
 }

@@ -1,11 +1,12 @@
 //! The entitlement, usage, demand and idle GPUs of each pool.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use protocol::ids::{NodeName, PoolName, UnixMs};
 use protocol::pool::{Amounts, Resource};
 
-use crate::capacity::{Capacity, IDLE_AFTER_MS, IDLE_PERCENT, NodeCapacity};
+use crate::activity::{candidate_nodes, is_idle_on};
+use crate::capacity::{Capacity, IDLE_AFTER_MS};
 use crate::placement::clusters::TargetClusters;
 use crate::queue::PlanContext;
 use crate::queue::fleet_usage::fleet_usage;
@@ -66,13 +67,14 @@ pub fn pools(state: &State, capacity: &Capacity, at: UnixMs) -> BTreeMap<PoolNam
 fn idle_gpus(state: &State, capacity: &Capacity, now: UnixMs) -> BTreeMap<PoolName, Amounts> {
     let mut idle: BTreeMap<PoolName, Amounts> = BTreeMap::new();
     for (name, frame) in &capacity.clusters {
-        let is_quiet = |node: &&NodeCapacity| node.activity_percent.is_some_and(|percent| percent < IDLE_PERCENT);
-        let quiet: BTreeSet<&NodeName> = frame.nodes.iter().filter(is_quiet).map(|node| &node.name).collect();
-        if quiet.is_empty() {
+        let nodes = candidate_nodes(frame);
+        if nodes.is_empty() {
             continue;
         }
         for (workload, attempt) in state.live_in(name) {
-            let gpus = gpus_on(attempt, &quiet, now);
+            let is_idle =
+                |name: &NodeName| nodes.get(name).is_some_and(|node| is_idle_on(frame, node, workload, attempt));
+            let gpus = gpus_on(attempt, is_idle, now);
             if !gpus.is_empty() {
                 idle.entry(workload.pool.clone()).or_default().add_all(&gpus);
             }
@@ -81,14 +83,14 @@ fn idle_gpus(state: &State, capacity: &Capacity, now: UnixMs) -> BTreeMap<PoolNa
     idle
 }
 
-/// Returns the GPUs that an attempt holds on these nodes, once it has run for a while.
-fn gpus_on(attempt: &Attempt, nodes: &BTreeSet<&NodeName>, now: UnixMs) -> Amounts {
+/// Returns the GPUs that an attempt holds on the nodes where it is idle, once it has run for a while.
+fn gpus_on(attempt: &Attempt, is_idle: impl Fn(&NodeName) -> bool, now: UnixMs) -> Amounts {
     let mut gpus = Amounts::default();
     if attempt.running_at.is_none_or(|since| since.0.saturating_add(IDLE_AFTER_MS) > now.0) {
         return gpus;
     }
     for group in &attempt.placement {
-        let there = group.nodes.iter().filter(|share| nodes.contains(&share.node));
+        let there = group.nodes.iter().filter(|share| is_idle(&share.node));
         let held = group.each.times(there.map(|share| u64::from(share.members)).sum()).gpu_milli;
         gpus.add(Resource::Gpu, held);
         if let Some(sku) = &group.sku {

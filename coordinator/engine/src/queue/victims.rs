@@ -19,7 +19,8 @@ use super::PlanContext;
 use super::preemption::{BlockedGang, Freed, is_preemptible};
 use super::reservations::ReservationAccess;
 pub(super) use super::victim_search::VictimQuery;
-use crate::capacity::{IDLE_AFTER_MS, IDLE_PERCENT};
+use crate::activity::is_idle_on;
+use crate::capacity::IDLE_AFTER_MS;
 use crate::commands::{Shrink, Victim};
 use crate::lifecycle::Phase;
 use crate::placement::clusters::{ModelOrder, TargetCluster};
@@ -234,7 +235,7 @@ fn cost(
 ) -> PreemptionCost {
     let PlanContext { state, now } = context;
     let ran = now.0.saturating_sub(since.0);
-    let is_idle = is_idle(target, members, ran);
+    let is_idle = ran >= IDLE_AFTER_MS && is_idle(target, workload, attempt, members);
     let unsaved = workload.spec.checkpoint_interval.map_or(ran, |interval| interval.0.min(ran));
     let lost_ms = workload.time_to_save(attempt, members).0.saturating_add(if is_idle { 0 } else { unsaved });
     let work = u128::from(size(members)) * u128::from(lost_ms);
@@ -248,12 +249,13 @@ fn cost(
     }
 }
 
-/// Returns whether every node on which these members hold GPUs is measured to be idle.
-fn is_idle(target: &TargetCluster<'_>, members: &[GroupPlacement], ran_ms: u64) -> bool {
+/// Returns whether an attempt is idle on every node where these members hold GPUs.
+fn is_idle(target: &TargetCluster<'_>, workload: &Workload, attempt: &Attempt, members: &[GroupPlacement]) -> bool {
+    let Some(frame) = target.frame else { return false };
     let is_quiet = |name: &NodeName| {
         let mut nodes = target.nodes().iter();
-        nodes.any(|node| node.name == *name && node.activity_percent.is_some_and(|percent| percent < IDLE_PERCENT))
+        nodes.any(|node| node.name == *name && is_idle_on(frame, node, workload, attempt))
     };
     let on_gpus = || members.iter().filter(|group| group.each.gpu_milli > 0).flat_map(|group| &group.nodes);
-    ran_ms >= IDLE_AFTER_MS && on_gpus().next().is_some() && on_gpus().all(|share| is_quiet(&share.node))
+    on_gpus().next().is_some() && on_gpus().all(|share| is_quiet(&share.node))
 }

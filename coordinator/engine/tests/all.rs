@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod activity;
 mod bounded_waiting;
 mod claims;
 mod clouds;

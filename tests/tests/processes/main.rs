@@ -158,6 +158,7 @@ const TESTS: &[(&str, Test)] = &[
     ("budgets::lists_and_watches_do_not_load_the_archive", budgets::is_not_loaded),
     ("users::jobs_have_isolated_files_and_environment", users::separated),
     ("nodes::gpu_fault_is_reported_as_failure_cause", nodes::fault),
+    ("nodes::idle_job_beside_busy_one_times_out", nodes::idle_timeout),
     ("nodes::rejected_nodes_report_reason", nodes::refused),
     ("nodes::duplicate_node_replaces_older_process", nodes::twins),
     ("commands::input_errors_include_location_and_hint", commands::bad_input),

@@ -225,6 +225,34 @@ pub fn fault(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     Ok(TestResult::Passed)
 }
 
+/// Two jobs with an `idleTimeout` share a node. Only the one whose own GPU is idle is ended.
+pub fn idle_timeout(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
+    let (mut federation, port) = federation(test_env)?;
+    let machine = Machine::new(test_env, "n-1", port)?;
+    machine.gpus(&[json!({"sm_activity": 35.0, "utilization": 35}), json!({})])?;
+    let mut node = machine.start()?;
+    until(&federation, "n-1", "measured", ready)?;
+    // The busy job starts first, so it gets GPU 0, and its timeout would expire first.
+    for (name, expected) in [("busy", ["held", "free"]), ("idle", ["held", "held"])] {
+        let mut workload = batch(name, &["sleep", "600"], 1, &[(MARK, test_env.mark().to_owned())]);
+        workload["spec"]["batch"]["groups"][0]["gpus"] = json!(1);
+        workload["spec"]["idleTimeout"] = json!("1m");
+        federation.api.submit(&workload)?;
+        federation.api.until(name, &["Running"], TIMEOUT)?;
+        until(&federation, "n-1", "with the job's GPU held", |node| states(node) == expected)?;
+    }
+    let ended = federation.api.until("idle", &["Failed"], Duration::from_secs(120) + TIMEOUT)?;
+    ensure!(ended["status"]["timeline"].to_string().contains("idle"), "{ended:#}");
+    until(&federation, "n-1", "with the idle GPU free", |node| states(node) == ["held", "free"])?;
+    let busy = federation.api.workload("busy")?;
+    ensure!(busy["status"]["phase"] == "Running", "{busy:#}");
+    federation.api.cancel("busy")?;
+    federation.api.until("busy", &["Cancelled"], TIMEOUT)?;
+    node.terminate()?;
+    federation.stop()?;
+    Ok(TestResult::Passed)
+}
+
 /// Nodes whose certificate doesn't belong to this cluster, and invalid command lines.
 pub fn refused(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     let (mut federation, port) = federation(test_env)?;

@@ -36,23 +36,15 @@ pub struct Placer<'a> {
 impl<'a> Placer<'a> {
     /// Makes a placer for a plan: the mix has every workload on record.
     pub(crate) fn new(state: &'a State, capacity: &'a Capacity, cache: PlanCache) -> Self {
-        Self::with(state, capacity, cache, |mut mix| {
-            state.mix().requests().for_each(|(request, members)| mix.add_members(request.clone(), members));
-            mix
-        })
+        Self::with(state, capacity, cache, state.mix().clone())
     }
 
     /// Makes a placer for a trace: nothing has been requested yet.
     pub fn of_fleet(state: &'a State, capacity: &'a Capacity) -> Self {
-        Self::with(state, capacity, PlanCache::default(), |mix| mix)
+        Self::with(state, capacity, PlanCache::default(), DemandMix::default())
     }
 
-    fn with(
-        state: &'a State,
-        capacity: &'a Capacity,
-        mut cache: PlanCache,
-        mix: impl FnOnce(DemandMix) -> DemandMix,
-    ) -> Self {
+    fn with(state: &'a State, capacity: &'a Capacity, mut cache: PlanCache, mut mix: DemandMix) -> Self {
         let earlier_model = cache.waste_model.take();
         let mut targets = TargetClusters::with_cache(state, capacity, cache);
         // The models of clusters that have not joined count, too.
@@ -65,7 +57,7 @@ impl<'a> Placer<'a> {
             let known = fleet.entry(model.sku.clone()).or_default();
             *known = known.saturating_add(model.gpu_milli);
         }
-        let mix = mix(whole_nodes(models()));
+        add_whole_nodes(&mut mix, models());
         let is_large = targets.values().map(|target| target.nodes().len()).sum::<usize>() >= LARGE_FLEET;
         let still_holds = if is_large { WasteModel::is_close_to } else { WasteModel::is_for };
         let earlier_model = earlier_model.filter(|model| still_holds(model, &mix, &fleet));
@@ -120,16 +112,14 @@ fn new_waste_model(targets: &mut TargetClusters<'_>, mix: &DemandMix, fleet: &BT
     WasteModel::new(mix, fleet)
 }
 
-/// Returns a mix that requests one whole node of each model. So the first workload that needs a
+/// Adds a request for one whole node of each model. So the first workload that needs a
 /// share does not break up an empty node if a used one suffices.
-fn whole_nodes<'m>(models: impl Iterator<Item = &'m ClusterModels>) -> DemandMix {
+fn add_whole_nodes<'m>(mix: &mut DemandMix, models: impl Iterator<Item = &'m ClusterModels>) {
     let mut largest: BTreeMap<&Sku, Resources> = BTreeMap::new();
     for model in models.flat_map(ClusterModels::iter) {
         let Some(node) = model.largest else { continue };
         let known = largest.entry(&model.sku).or_default();
         *known = larger_node(*known, node);
     }
-    let mut mix = DemandMix::default();
     largest.into_values().for_each(|each| mix.add_members(MemberRequest { each, skus: vec![] }, 1));
-    mix
 }

@@ -84,16 +84,15 @@ pub(crate) struct WasteModel {
 impl WasteModel {
     /// Prepares a mix for a fleet with these models, each with its GPUs in thousandths.
     pub(crate) fn new(mix: &DemandMix, fleet: &BTreeMap<Sku, u64>) -> Self {
-        let (mut cpu, mut gpu) = (0u128, 0u128);
+        let mut gpu = 0u128;
         let mut pieces: BTreeMap<u16, u64> = BTreeMap::new();
         for (request, members) in mix.requests().filter(|(request, _)| request.each.gpu_milli > 0) {
-            cpu = cpu.saturating_add(u128::from(request.each.cpu_milli).saturating_mul(members.into()));
             gpu = gpu.saturating_add(u128::from(request.each.gpu_milli).saturating_mul(members.into()));
             let (size, count) = pieces_of(request.each.gpu_milli);
             let known = pieces.entry(size).or_default();
             *known = known.saturating_add(members.saturating_mul(count));
         }
-        let gpu_per_cpu = gpu.saturating_mul(1000 << WEIGHT_BITS).checked_div(cpu);
+        let gpu_per_cpu = gpu.saturating_mul(1000 << WEIGHT_BITS).checked_div(mix.cpu_with_gpus());
         let claims = claims(mix, fleet, gpu);
         let demand = |sku: &Sku| ModelDemand::of(mix, sku, claims.get(sku).copied().unwrap_or(0));
         Self {
@@ -107,7 +106,7 @@ impl WasteModel {
 
     /// Returns true if it was made for this mix and fleet.
     pub(super) fn is_for(&self, mix: &DemandMix, fleet: &BTreeMap<Sku, u64>) -> bool {
-        self.mix == *mix && self.fleet == *fleet
+        self.mix.is_equivalent_to(mix) && self.fleet == *fleet
     }
 
     /// Returns true if the mix, and the GPUs of each model, have changed by no more than an eighth. A large

@@ -43,10 +43,8 @@ struct GpuRequest {
     gpu_milli: u64,
     /// In ascending order of cpu.
     members: Vec<WeightedMember>,
-    /// The sums of the weights up to each member.
-    weights: Vec<u64>,
-    /// The most memory that one of them needs.
-    most_memory: u64,
+    /// Entry `n` has the weight of the first `n` members, and the most memory that one of them needs.
+    totals: Vec<(u64, u64)>,
 }
 
 /// A table of the members of the mix that fit on a node: looking at one node is most of what a
@@ -121,16 +119,12 @@ impl ModelDemand {
 impl GpuRequest {
     fn of(gpu_milli: u64, mut members: Vec<WeightedMember>) -> Self {
         members.sort_unstable();
-        let mut sum = 0;
-        let weights = members
-            .iter()
-            .map(|member| {
-                sum += member.weight;
-                sum
-            })
-            .collect();
-        let most_memory = members.iter().map(|member| member.memory_mib).max().unwrap_or(0);
-        Self { gpu_milli, members, weights, most_memory }
+        let totals = members.iter().scan((0, 0), |(weight, most_memory), member| {
+            *weight += member.weight;
+            *most_memory = member.memory_mib.max(*most_memory);
+            Some((*weight, *most_memory))
+        });
+        Self { gpu_milli, totals: std::iter::once((0, 0)).chain(totals).collect(), members }
     }
 
     /// Returns the free GPU that these members can use on a node, times their weight.
@@ -152,8 +146,9 @@ impl GpuRequest {
     /// Returns the weight of the members for which cpu and memory suffice.
     fn fitting_weight(&self, free: &FreeView<'_>) -> u64 {
         let with_cpu = self.members.partition_point(|member| member.cpu_milli <= free.all.cpu_milli);
-        if free.all.memory_mib >= self.most_memory {
-            return with_cpu.checked_sub(1).map_or(0, |last| self.weights[last]);
+        let (weight, most_memory) = self.totals[with_cpu];
+        if free.all.memory_mib >= most_memory {
+            return weight;
         }
         let fitting = self.members[..with_cpu].iter().filter(|member| member.memory_mib <= free.all.memory_mib);
         fitting.map(|member| member.weight).sum()
@@ -175,9 +170,9 @@ impl DemandTable {
             rows.push((0, 0));
             for request in requests {
                 let with_cpu = request.members.partition_point(|member| member.cpu_milli <= *cpu);
-                weight += with_cpu.checked_sub(1).map_or(0, |last| request.weights[last]);
-                let memory = request.members[..with_cpu].iter().map(|member| member.memory_mib);
-                most_memory = memory.fold(most_memory, u64::max);
+                let (more, memory) = request.totals[with_cpu];
+                weight += more;
+                most_memory = memory.max(most_memory);
                 rows.push((weight, most_memory));
             }
         }

@@ -157,6 +157,14 @@ impl NodeClasses {
         self.in_order.range(range).map(|(class, slot)| (class, self.slots[*slot].nodes.len() as u64))
     }
 
+    /// Returns the most free GPU on any node of a model, in thousandths.
+    pub(super) fn most_free_gpu(&self, model: u16) -> u64 {
+        let all = Resources { gpu_milli: u64::MAX, ..Resources::ZERO };
+        let free = FreeResources { all, ..FreeResources::default() };
+        let last = self.in_order.range(..NodeClass { sku: Some(model), profile: 0, free, mark: None }).next_back();
+        last.filter(|(class, _)| class.sku == Some(model)).map_or(0, |(class, _)| class.free.all.gpu_milli)
+    }
+
     /// Returns the rows of a class's nodes, the least active first.
     pub(super) fn nodes(&self, class: &NodeClass) -> impl Iterator<Item = u32> + use<'_> {
         self.in_order.get(class).into_iter().flat_map(|slot| self.nodes_in(*slot))

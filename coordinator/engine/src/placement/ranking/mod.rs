@@ -89,23 +89,35 @@ impl Rankings {
         allowed: &dyn NodeFilter,
         scorer: &dyn Scorer,
     ) -> BestClasses {
-        let index = self.index_of(group);
+        let index = match self.index_of(group) {
+            Some(index) => index,
+            // On a full fleet this is true of thousands of groups, whose rankings would displace the useful ones.
+            None if lacks_gpus(classes, group) => return BestClasses::new(),
+            None => self.add(group),
+        };
         RankingSearch { classes, group, scorer, wastes: &mut self.wastes }.run(&mut self.by_group[index].1, allowed)
     }
 
-    /// Returns the index of a group's ranking, which is added if there is none.
-    fn index_of(&mut self, group: &GroupShape) -> usize {
+    fn index_of(&self, group: &GroupShape) -> Option<usize> {
         let fingerprint = fingerprint(group);
         let mut known = self.fingerprints.iter().zip(&self.by_group);
-        known.position(|(other, (shape, _))| *other == fingerprint && shape == group).unwrap_or_else(|| {
-            if self.by_group.len() >= MAX_RANKINGS {
-                (self.by_group, self.fingerprints) = Default::default();
-            }
-            self.fingerprints.push(fingerprint);
-            self.by_group.push((group.clone(), Ranking::default()));
-            self.by_group.len() - 1
-        })
+        known.position(|(other, (shape, _))| *other == fingerprint && shape == group)
     }
+
+    /// Adds an empty ranking, and returns its index.
+    fn add(&mut self, group: &GroupShape) -> usize {
+        if self.by_group.len() >= MAX_RANKINGS {
+            (self.by_group, self.fingerprints) = Default::default();
+        }
+        self.fingerprints.push(fingerprint(group));
+        self.by_group.push((group.clone(), Ranking::default()));
+        self.by_group.len() - 1
+    }
+}
+
+/// Returns true if no node of an accepted model has enough free GPU for one member.
+fn lacks_gpus(classes: &NodeClasses, group: &GroupShape) -> bool {
+    group.each.gpu_milli > 0 && group.models().all(|model| classes.most_free_gpu(model) < group.each.gpu_milli)
 }
 
 /// Returns a multiplicative hash of a group's size and models.

@@ -1,5 +1,7 @@
 //! Finds the taint, filter, zone or limit of pods that keeps a group from nodes where it would fit.
 
+use std::borrow::Cow;
+
 use protocol::capacity::{ANY_PODS, NodeState};
 use protocol::kubernetes::Mismatch;
 use protocol::workload::GroupNeed;
@@ -20,45 +22,45 @@ pub(crate) const OTHER_ZONES: &str = "are in other zones, and EFA does not cross
 /// Returns the nodes on which a member would fit if it might use them. A taint is named before other
 /// causes, because such a node is one that the group asks for. `need` is `requested`, unless the gang
 /// needs one zone: then it is confined to the best one. `filtered` are the nodes that its filters exclude.
-pub(super) fn excluded_nodes(
+pub(super) fn excluded_nodes<'f>(
     target: &TargetCluster<'_>,
     need: &GroupNeed,
     shape: &GroupShape,
     requested: &GroupNeed,
     filtered: Option<ExcludedNodes>,
-    free: impl Fn(u32, &NodeCapacity) -> FreeResources,
+    free: impl Fn(u32, &NodeCapacity) -> Cow<'f, FreeResources>,
 ) -> Option<ExcludedNodes> {
     let has_model =
         |node: &NodeCapacity| need.each.gpu_milli == 0 || node.sku.as_ref().is_some_and(|sku| need.accepts(sku));
     let is_wanted = |node: &NodeCapacity| has_model(node) && need.zones.allow(node.zone.as_ref());
     let pod = shape.filters.as_ref().map(|filters| &*filters.constraints).or(need.constraints.as_deref());
+    let all_nodes = || (0u32..).zip(target.nodes());
+    // Few nodes of a full fleet have room, so numbers are compared before zones, models and taints.
     let would_fit =
-        |row: u32, node: &NodeCapacity| free(row, node).holds(&need.each) && shape.admitted_by_filters(row) > 0;
+        |&(row, node): &(u32, &NodeCapacity)| free(row, node).holds(&need.each) && shape.admitted_by_filters(row) > 0;
     if need.zones != requested.zones {
-        let is_elsewhere = |(row, node): &(u32, &NodeCapacity)| {
+        let is_elsewhere = |(_, node): &(u32, &NodeCapacity)| {
             let is_accepted =
                 requested.zones.allow(node.zone.as_ref()) && mismatch(pod, node.traits.as_deref()).is_none();
-            has_model(node) && !is_wanted(node) && is_accepted && would_fit(*row, node)
+            has_model(node) && !is_wanted(node) && is_accepted
         };
-        let nodes = (0u32..).zip(target.nodes()).filter(is_elsewhere).count() as u32;
+        let nodes = all_nodes().filter(would_fit).filter(is_elsewhere).count() as u32;
         if nodes > 0 {
             return Some(ExcludedNodes { nodes, cause: OTHER_ZONES.into() });
         }
     }
-    let mismatches = (0u32..).zip(target.nodes()).filter_map(|(row, node)| {
-        let mismatch = mismatch(pod, node.traits.as_deref())?;
-        (is_wanted(node) && would_fit(row, node)).then_some(mismatch)
-    });
-    let all: Vec<Mismatch<'_>> = mismatches.collect();
+    let rejected = all_nodes().filter(|(row, _)| !shape.profiles.accept(target.free_capacity.profile(*row)));
+    let wanted = rejected.filter(would_fit).filter(|(_, node)| is_wanted(node));
+    let all: Vec<Mismatch<'_>> = wanted.filter_map(|(_, node)| mismatch(pod, node.traits.as_deref())).collect();
     let taint = all.iter().find(|mismatch| matches!(mismatch, Mismatch::Taint(_)));
     let Some(cause) = taint.or(all.first()) else {
         if filtered.is_some() {
             return filtered;
         }
         let lacks_pods = |(row, node): &(u32, &NodeCapacity)| {
-            node.max_pods != ANY_PODS && is_wanted(node) && is_limited_by_pods(free(*row, node), need)
+            node.max_pods != ANY_PODS && is_limited_by_pods(&free(*row, node), need) && is_wanted(node)
         };
-        let nodes = (0u32..).zip(target.nodes()).filter(lacks_pods).count() as u32;
+        let nodes = all_nodes().filter(lacks_pods).count() as u32;
         return (nodes > 0).then(|| ExcludedNodes { nodes, cause: "allow no more pods".into() });
     };
     let nodes = all.iter().filter(|other| *other == cause).count() as u32;
@@ -83,15 +85,17 @@ pub(super) fn with_others(mut first: ExcludedNodes, others: impl IntoIterator<It
 pub(super) fn quarantined_nodes(
     target: &TargetCluster<'_>,
     need: &GroupNeed,
-    is_accepted: impl Fn(u32, &NodeCapacity) -> bool,
+    is_accepted: impl Fn(u32) -> bool,
 ) -> Option<ExcludedNodes> {
     let suspects = &target.cluster.suspects.nodes;
-    let closed =
-        (0u32..).zip(target.nodes()).filter(|(_, node)| !suspects.is_empty() && node.state == NodeState::Cordoned);
+    if suspects.is_empty() {
+        return None;
+    }
+    let closed = (0u32..).zip(target.nodes()).filter(|(_, node)| node.state == NodeState::Cordoned);
     let mut quarantined = closed.filter_map(|(row, node)| {
         let suspect = suspects.get(&node.name).filter(|suspect| suspect.fails_everyone())?;
         let until = suspect.quarantine_at(target.now())?.until;
-        (is_accepted(row, node) && FreeResources::of(node).holds(&need.each)).then_some((&node.name, suspect, until))
+        (is_accepted(row) && FreeResources::of(node).holds(&need.each)).then_some((&node.name, suspect, until))
     });
     let (name, suspect, until) = quarantined.next()?;
     let cause = format!(
@@ -102,7 +106,7 @@ pub(super) fn quarantined_nodes(
     Some(ExcludedNodes { nodes: 1 + quarantined.count() as u32, cause })
 }
 
-fn is_limited_by_pods(free: FreeResources, need: &GroupNeed) -> bool {
-    let fitting = free.members(&need.each);
-    fitting < FreeResources { pods: PodSlots::default(), ..free }.members(&need.each)
+fn is_limited_by_pods(free: &FreeResources, need: &GroupNeed) -> bool {
+    let unlimited = || FreeResources { pods: PodSlots::default(), ..free.clone() };
+    need.each.fits_in(&free.all) && free.members(&need.each) < unlimited().members(&need.each)
 }

@@ -24,7 +24,7 @@ use super::free_resources::{DEVICE, FreeResources};
 use super::price::within_budget;
 use super::requirements::Requirements;
 use super::zones::{in_zone, needs_one_zone};
-use crate::capacity::{FRESH_MS, NodeCapacity};
+use crate::capacity::FRESH_MS;
 use crate::state::Workload;
 use crate::state::reasons::{ExcludedNodes, Obstacle};
 
@@ -155,7 +155,7 @@ pub(crate) fn too_small(
     let (confined, first) = closest_to_fitting(target, owner, gang, &AllNodes, |target| target.empty());
     let need = &confined[first.group];
     let excluded = excluded_nodes(target, need, &shapes[first.group], &gang[first.group], first.filtered, |_, node| {
-        FreeResources::of_empty(node)
+        Cow::Owned(FreeResources::of_empty(node))
     });
     Some(Obstacle::TooSmall {
         group: need.name.clone(),
@@ -179,33 +179,14 @@ pub(crate) fn too_little_free(
 ) -> Obstacle {
     let (confined, first) = closest_to_fitting(target, owner, gang, &NotAvoided, |target| &mut target.free_capacity);
     let need = &confined[first.group];
-    let each = &need.each;
     let shape = &target.shapes(&confined, ModelOrder::InOrder, owner)[first.group];
-    let nodes = || (0u32..).zip(target.nodes());
-    let is_accepted = |row: u32, node: &NodeCapacity| {
-        (each.gpu_milli == 0 || node.sku.as_ref() == target.sku(first.sku))
-            && shape.admitted(&target.free_capacity, row) > 0
+    let admitted = |row: u32| {
+        let has_model = need.each.gpu_milli == 0 || target.free_capacity.sku(row) == first.sku;
+        if has_model { shape.admitted(&target.free_capacity, row) } else { 0 }
     };
-    let is_usable = |row: u32, node: &NodeCapacity| {
-        node.state == NodeState::Ready
-            && is_accepted(row, node)
-            && target.free_capacity.reserved_for(row) != Some(AVOIDED)
-    };
-    let (on_avoided, avoided) =
-        target.fit_on_avoided(need, |row| target.node(row).is_some_and(|node| is_accepted(row, node)));
-    let mut held = [0u64; 4];
-    for (row, node) in nodes().filter(|(row, node)| is_usable(*row, node)) {
-        let free = target.free_capacity.on_node(row);
-        let admitted = shape.admitted_by_filters(row);
-        let members = |free: &FreeResources| need.spread.most(free.members(each)).min(admitted);
-        let with_devices = |devices: u16| {
-            let all = Resources { gpu_milli: free.all.gpu_milli + u64::from(devices) * DEVICE, ..free.all };
-            if devices == 0 { 0 } else { members(&FreeResources { all, ..free.clone() }) }
-        };
-        let (now, idle) = (members(free), members(&FreeResources::after_attempts(node)));
-        let then = [with_devices(node.ghosts), with_devices(node.sick), with_devices(node.foreign), idle];
-        held.iter_mut().zip(then).for_each(|(sum, then)| *sum = sum.saturating_add(then.saturating_sub(now)));
-    }
+    let is_accepted = |row: u32| admitted(row) > 0;
+    let (on_avoided, avoided) = target.fit_on_avoided(need, is_accepted);
+    let held = held_members(target, need, admitted);
     let [held_by_ghosts, held_by_sick, held_by_foreign, held_by_attempts] = held.map(narrow);
     Obstacle::NoRoom {
         group: need.name.clone(),
@@ -223,10 +204,42 @@ pub(crate) fn too_little_free(
         avoided,
         excluded: quarantined_nodes(target, need, is_accepted).or_else(|| {
             excluded_nodes(target, need, shape, &gang[first.group], first.filtered, |row, _| {
-                target.free_capacity.on_node(row).clone()
+                Cow::Borrowed(target.free_capacity.on_node(row))
             })
         }),
     }
+}
+
+/// Returns how many more members would fit without ghosts, sick devices, foreign devices and attempts. `admitted`
+/// says how many the node in a row takes at most.
+fn held_members(target: &TargetCluster<'_>, need: &GroupNeed, admitted: impl Fn(u32) -> u64) -> [u64; 4] {
+    let capacity = &target.free_capacity;
+    let mut held = [0u64; 4];
+    // Counting members takes several divisions, and most nodes equal the previous one when they are idle.
+    let mut last_kind = None;
+    let mut when_idle = 0;
+    for (row, node) in (0u32..).zip(target.nodes()) {
+        let most = need.spread.most(admitted(row));
+        if most == 0 || node.state != NodeState::Ready || capacity.reserved_for(row) == Some(AVOIDED) {
+            continue;
+        }
+        let unusable = [node.ghosts, node.sick, node.foreign];
+        let kind = Some((node.total, node.sharing, node.max_pods, unusable));
+        if kind != last_kind {
+            last_kind = kind;
+            when_idle = FreeResources::after_attempts(node).members(&need.each);
+        }
+        let free = capacity.on_node(row);
+        let now = if need.each.fits_in(&free.all) { free.members(&need.each) } else { 0 };
+        let add = |sum: &mut u64, then: u64| *sum = sum.saturating_add(then.min(most).saturating_sub(now));
+        let [by_devices @ .., by_attempts] = &mut held;
+        add(by_attempts, when_idle);
+        for (sum, devices) in by_devices.iter_mut().zip(unusable).filter(|(_, devices)| *devices > 0) {
+            let all = Resources { gpu_milli: free.all.gpu_milli + u64::from(devices) * DEVICE, ..free.all };
+            add(sum, FreeResources { all, ..free.clone() }.members(&need.each));
+        }
+    }
+    held
 }
 
 /// The first group of a gang that does not fit.

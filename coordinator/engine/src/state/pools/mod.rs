@@ -12,7 +12,7 @@ pub mod rules;
 mod tree;
 
 use std::collections::BTreeMap;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use protocol::ids::{LogIndex, Namespace, PoolName, UnixMs};
 use protocol::pool::{Amounts, OwnershipSpec, PoolSpec};
@@ -66,11 +66,11 @@ pub struct CreditGrant {
     pub until: UnixMs,
 }
 
-/// All pools and ownership rules.
+/// All pools and ownership rules. Clones share them, because every plan clones the state.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Record)]
 pub struct Pools {
-    pools: BTreeMap<PoolName, Pool>,
-    owners: BTreeMap<Namespace, OwnershipRule>,
+    pools: Arc<BTreeMap<PoolName, Pool>>,
+    owners: Arc<BTreeMap<Namespace, OwnershipRule>>,
     credit_grants: BTreeMap<PoolName, CreditGrant>,
     /// The log entry that last changed any pool or rule.
     pub version: LogIndex,
@@ -111,12 +111,12 @@ impl Pools {
     pub(crate) fn set(&mut self, name: &PoolName, spec: PoolSpec, now: UnixMs, index: LogIndex) {
         self.version = index;
         let created_at = self.pools.get(name).map_or(now, |pool| pool.created_at);
-        self.pools.insert(name.clone(), Pool { spec, created_at, version: index });
+        Arc::make_mut(&mut self.pools).insert(name.clone(), Pool { spec, created_at, version: index });
     }
 
     pub(crate) fn remove(&mut self, name: &PoolName, index: LogIndex) {
         self.version = index;
-        self.pools.remove(name);
+        Arc::make_mut(&mut self.pools).remove(name);
         self.credit_grants.remove(name);
     }
 
@@ -136,11 +136,11 @@ impl Pools {
     pub(crate) fn set_owner(&mut self, owner: &Namespace, spec: OwnershipSpec, now: UnixMs, index: LogIndex) {
         self.version = index;
         let created_at = self.owners.get(owner).map_or(now, |rule| rule.created_at);
-        self.owners.insert(owner.clone(), OwnershipRule { spec, created_at, version: index });
+        Arc::make_mut(&mut self.owners).insert(owner.clone(), OwnershipRule { spec, created_at, version: index });
     }
 
     pub(crate) fn remove_owner(&mut self, owner: &Namespace, index: LogIndex) {
         self.version = index;
-        self.owners.remove(owner);
+        Arc::make_mut(&mut self.owners).remove(owner);
     }
 }

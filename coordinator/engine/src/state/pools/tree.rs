@@ -11,12 +11,20 @@ pub const MAX_DEPTH: usize = 16;
 impl Pools {
     /// Returns the pools directly below a pool by name, or those at the top if `parent` is `None`.
     pub fn children(&self, parent: Option<&PoolName>) -> Vec<&PoolName> {
-        self.all().into_iter().filter(|(_, spec)| spec.parent.as_ref() == parent).map(|(name, _)| name).collect()
+        match parent {
+            Some(parent) => self.below(parent).collect(),
+            None => self.all().into_iter().filter(|(_, spec)| spec.parent.is_none()).map(|(name, _)| name).collect(),
+        }
+    }
+
+    /// Returns the children of a pool without building a map of all pools: each submission asks for them.
+    fn below<'a>(&'a self, parent: &PoolName) -> impl Iterator<Item = &'a PoolName> {
+        self.pools.iter().filter(move |(_, pool)| pool.spec.parent.as_ref() == Some(parent)).map(|(name, _)| name)
     }
 
     /// Returns true if a pool accepts workloads.
     pub fn is_leaf(&self, name: &PoolName) -> bool {
-        self.spec(name).is_some() && !self.all().values().any(|spec| spec.parent.as_ref() == Some(name))
+        self.spec(name).is_some() && self.below(name).next().is_none()
     }
 
     /// Returns a pool and its ancestors, nearest first. It returns no more than the maximum depth

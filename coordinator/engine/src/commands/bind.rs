@@ -4,18 +4,18 @@
 //! again. Only the planner can check free capacity, because that is not in the log.
 
 use std::cell::LazyCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::control::{GroupPlacement, NodeShare};
-use protocol::ids::{ClusterName, UnixMs};
-use protocol::pool::PoolSpec;
+use protocol::ids::{ClusterName, PoolName, UnixMs};
+use protocol::pool::{Amounts, PoolSpec};
 use protocol::workload::{GroupNeed, Preemptible, native_kind};
 
 use super::context::CommandContext;
 use super::{Binding, Outcome, Refusal};
 use crate::lifecycle::{LifecycleEvent, Phase};
 use crate::placement::requirements::Requirements;
-use crate::quota::admission::{held_in_tree, over_limit, over_reservation};
+use crate::quota::admission::{over_limit, over_reservation};
 use crate::state::outstanding::launch_order;
 use crate::state::usage::holds;
 use crate::state::{Attempt, Cluster, State, TimelineEvent, Workload};
@@ -156,12 +156,13 @@ fn check_avoids(workload: &Workload, binding: &Binding, now: UnixMs) -> Result<(
 fn check_quota(state: &State, workload: &Workload, binding: &Binding) -> Result<(), String> {
     let (pools, usage, pool) = (&state.pools, &state.indices.usage, &workload.pool);
     let more = LazyCell::new(|| holds(&binding.placement));
-    // Summing up the tree takes a look at every pool.
     let has_limit = |spec: &PoolSpec| {
         spec.resources.0.iter().any(|(resource, quota)| quota.limit.is_some() && more.0.contains_key(resource))
     };
-    if pools.with_ancestors(pool).any(|above| pools.spec(above).is_some_and(has_limit))
-        && let Some(short) = over_limit(pools, &held_in_tree(pools, usage), pool, &more)
+    let limited = pools.with_ancestors(pool).filter(|above| pools.spec(above).is_some_and(has_limit));
+    let held: BTreeMap<_, _> = limited.map(|above| (above.clone(), held_in_subtree(state, above))).collect();
+    if !held.is_empty()
+        && let Some(short) = over_limit(pools, &held, pool, &more)
     {
         return Err(short.to_string());
     }
@@ -172,6 +173,20 @@ fn check_quota(state: &State, workload: &Workload, binding: &Binding) -> Result<
         }
         None => Ok(()),
     }
+}
+
+/// Returns what a pool and those below it hold.
+fn held_in_subtree(state: &State, root: &PoolName) -> Amounts {
+    if state.pools.is_leaf(root) {
+        return state.usage(root).map(|usage| usage.held.clone()).unwrap_or_default();
+    }
+    let mut held = Amounts::default();
+    for (pool, usage) in &state.indices.usage {
+        if state.pools.with_ancestors(pool).any(|above| above == root) {
+            held.add_all(&usage.held);
+        }
+    }
+    held
 }
 
 /// Checks that the placement is complete: it has each group once, with all its members.

@@ -5,13 +5,15 @@
 //! Each success is recorded here, and the planner reads it (`queue::estimates`). It is part of the
 //! replicated state, so that every leader plans alike.
 
-use std::collections::BTreeMap;
+use std::fmt;
 
+use imbl::OrdMap;
 use protocol::ids::Namespace;
 use protocol::workload::Framework;
-use record::Record;
+use record::{Fault, Reader, Record, Schema, Writer};
 
 use super::Workload;
+use super::codec::shared_map;
 
 /// The number of runs that are kept of each kind, the latest ones.
 const KEPT_RUNS: usize = 16;
@@ -45,6 +47,12 @@ impl WorkloadKind {
     }
 }
 
+impl fmt::Display for WorkloadKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "a kind of {} workloads in {}", self.framework, self.namespace)
+    }
+}
+
 /// The latest runs of one kind.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Record)]
 struct Runs {
@@ -54,44 +62,67 @@ struct Runs {
     ms: Vec<u64>,
 }
 
-/// How long workloads ran, by kind.
+/// It is stored exactly like a `BTreeMap`, which is omitted if it is empty.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct RunsByKind(OrdMap<WorkloadKind, Runs>);
+
+impl Record for RunsByKind {
+    fn write(&self, to: &mut Writer) {
+        shared_map::write(&self.0, to);
+    }
+    fn read(from: &mut Reader<'_>) -> Result<Self, Fault> {
+        shared_map::read(from).map(Self)
+    }
+    fn describe(schema: &mut Schema) -> String {
+        shared_map::describe::<WorkloadKind, Runs>(schema)
+    }
+    fn is_blank(&self) -> bool {
+        self.0.is_empty()
+    }
+    fn blank() -> Option<Self> {
+        Some(Self::default())
+    }
+}
+
+/// How long workloads ran, by kind. Clones share their memory, because runs end while a plan holds a clone.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Record)]
 #[n(check = Durations::indexed)]
 pub struct Durations {
     recorded: u64,
-    kinds: BTreeMap<WorkloadKind, Runs>,
+    kinds: RunsByKind,
     /// The kinds by the number of their last run.
     #[n(skip)]
-    by_last: BTreeMap<u64, WorkloadKind>,
+    by_last: OrdMap<u64, WorkloadKind>,
 }
 
 impl Durations {
     /// Restores what is not stored.
     fn indexed(mut self) -> Result<Self, &'static str> {
-        self.by_last = self.kinds.iter().map(|(kind, runs)| (runs.last, kind.clone())).collect();
+        self.by_last = self.kinds.0.iter().map(|(kind, runs)| (runs.last, kind.clone())).collect();
         Ok(self)
     }
 
     /// Records how long a successful run of this kind took, in ms.
     pub(crate) fn record(&mut self, kind: WorkloadKind, ms: u64) {
         self.recorded += 1;
-        let runs = self.kinds.entry(kind.clone()).or_default();
+        let runs = self.kinds.0.entry(kind.clone()).or_default();
         self.by_last.remove(&runs.last);
         runs.last = self.recorded;
         self.by_last.insert(self.recorded, kind);
         runs.ms.push(ms);
         let extra = runs.ms.len().saturating_sub(KEPT_RUNS);
         runs.ms.drain(..extra);
-        if self.kinds.len() > MAX_KINDS
-            && let Some((_, oldest)) = self.by_last.pop_first()
+        if self.kinds.0.len() > MAX_KINDS
+            && let Some((last, oldest)) = self.by_last.get_min().cloned()
         {
-            self.kinds.remove(&oldest);
+            self.by_last.remove(&last);
+            self.kinds.0.remove(&oldest);
         }
     }
 
     /// Returns how long the latest runs of a kind took, in ms, oldest first.
     pub fn runs(&self, kind: &WorkloadKind) -> &[u64] {
-        self.kinds.get(kind).map_or(&[], |runs| &runs.ms)
+        self.kinds.0.get(kind).map_or(&[], |runs| &runs.ms)
     }
 }
 
@@ -121,7 +152,7 @@ mod tests {
             durations.record(kind(gpus), 1);
             durations.record(kind(0), 2);
         }
-        assert_eq!(durations.kinds.len(), MAX_KINDS);
+        assert_eq!(durations.kinds.0.len(), MAX_KINDS);
         assert_eq!(durations.by_last.len(), MAX_KINDS);
         assert_eq!((durations.runs(&kind(0)).len(), durations.runs(&kind(1)).len()), (KEPT_RUNS, 0));
     }

@@ -14,6 +14,7 @@ mod etcd;
 mod failover;
 mod federation;
 mod footprint;
+mod full;
 mod grace;
 mod ingest;
 mod jobs;
@@ -50,6 +51,8 @@ enum Name {
     Footprint,
     /// Bindings per second of running coordinators, compared with kube-scheduler
     Plan,
+    /// Latency and reclaim on 5,000 full nodes with 200 pools and a long queue
+    Full,
     /// CPU time of single searches and plans, without a coordinator
     Decide,
     /// Allocated GPUs at saturation, by trace and policy
@@ -87,9 +90,11 @@ struct Args {
     /// Write the results to bench/results/NAME.json, with machine, commit, command and date
     #[arg(long)]
     save: bool,
-    /// Run a smoke test of a few seconds, without useful results
+    /// Run a short smoke test, without useful results
     #[arg(long, conflicts_with = "save")]
     quick: bool,
+    #[command(flatten)]
+    full: full::Options,
 }
 
 #[global_allocator]
@@ -106,6 +111,8 @@ fn main() -> ExitCode {
     };
     let (began, stolen) = (Instant::now(), usage::steal());
     let measured = match args.name {
+        Name::Full => full::run(args.quick, &args.full),
+        _ if args.full != full::Options::default() => Err(anyhow::anyhow!("only full has --queued and --one-replica")),
         Name::Ingest => ingest::run(args.quick),
         Name::Durable => durable::run(args.quick),
         Name::Failover => failover::run(args.quick),

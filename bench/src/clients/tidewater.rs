@@ -56,8 +56,13 @@ impl Submitter {
 
     /// Submits this manifest. Returns once it was accepted.
     pub async fn post(&mut self, body: &str) -> Result<()> {
+        self.create("namespaces/bench/workloads", body).await
+    }
+
+    /// Creates an object in a collection, such as `resourcepools`.
+    pub async fn create(&mut self, collection: &str, body: &str) -> Result<()> {
         let request = format!(
-            "POST /apis/tidewater.dev/v1/namespaces/bench/workloads HTTP/1.1\r\nhost: localhost\r\n\
+            "POST /apis/tidewater.dev/v1/{collection} HTTP/1.1\r\nhost: localhost\r\n\
              content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
             body.len()
         );

@@ -1,6 +1,7 @@
 //! The clusters of `bench plan`. Each has the agent's real state machine, which checks every launch against
 //! its own table, and a QUIC connection to every replica. Only the runtime is a mock, because no machine
 //! starts thousands of jobs a second: an attempt runs at once, and succeeds when newer ones replace it.
+//! A benchmark can also drive the runtime, and end the attempts itself.
 
 use std::collections::VecDeque;
 use std::net::Ipv4Addr;
@@ -10,7 +11,7 @@ use std::time::{Duration, Instant, SystemTime};
 use agent::cluster::{Agent, AgentConfig, DeclaredNode, ExternalState, Input, Journal, NodeInput, NodeSession, Output};
 use anyhow::{Result, bail};
 use protocol::codec::{IntegerLists, encode_agent_frame};
-use protocol::control::{AgentMessage, AttemptReport, AttemptState, ClusterInfo};
+use protocol::control::{AgentMessage, AttemptReport, AttemptState, ClusterInfo, LaunchOrder};
 use protocol::ids::{AttemptId, Incarnation, MonotonicMs, ReplicaId, Term, WorkloadName};
 use protocol::node::NodeFrame;
 use protocol::quic::{Credentials, agent_config, column_encoding, read_frame, replica_server_name};
@@ -30,6 +31,20 @@ const TICK: Duration = Duration::from_millis(50);
 #[derive(Clone)]
 pub struct Agents(Arc<Mutex<Fleet>>);
 
+/// What an agent has told a runtime that the benchmark drives.
+pub enum RuntimeEvent {
+    Started {
+        cluster: usize,
+        order: Box<LaunchOrder>,
+        at: Instant,
+    },
+    /// This may be repeated.
+    Stopping {
+        attempt: AttemptId,
+        at: Instant,
+    },
+}
+
 struct Fleet {
     began: Instant,
     /// The agent of each cluster, with its connections by replica.
@@ -37,6 +52,8 @@ struct Fleet {
     /// Running attempts with their clusters, the oldest first.
     running: VecDeque<(usize, AttemptId)>,
     max_running: usize,
+    /// Set if the benchmark ends the attempts.
+    driver: Option<UnboundedSender<RuntimeEvent>>,
     starts: Vec<(WorkloadName, Instant)>,
     rejected: usize,
     error: Option<anyhow::Error>,
@@ -54,6 +71,7 @@ impl Agents {
             clusters: vec![],
             running: VecDeque::new(),
             max_running: MAX_RUNNING.min(2 * nodes),
+            driver: None,
             starts: vec![],
             rejected: 0,
             error: None,
@@ -77,6 +95,23 @@ impl Agents {
         sessions.into_iter().for_each(|session| agents.spawn(session));
         agents.spawn(agents.clone().tick());
         Ok(agents)
+    }
+
+    /// Starts clusters whose attempts run until [`Self::end`] is called. No workload may be queued yet.
+    pub async fn start_driven(
+        federation: &Federation,
+        nodes: usize,
+        node: impl Fn(usize) -> Result<DeclaredNode>,
+    ) -> Result<(Self, UnboundedReceiver<RuntimeEvent>)> {
+        let agents = Self::start(federation, nodes, node).await?;
+        let (driver, events) = unbounded_channel();
+        agents.fleet().driver = Some(driver);
+        Ok((agents, events))
+    }
+
+    /// Ends an attempt in this state.
+    pub fn end(&self, cluster: usize, attempt: AttemptId, state: AttemptState) -> Result<()> {
+        self.fleet().step(cluster, Input::Runtime { attempt, state })
     }
 
     /// Returns the number of attempts that were started, or the first error of any agent.
@@ -147,16 +182,23 @@ impl Fleet {
                     links[replica.0 as usize - 1].send(message)?;
                 }
                 Output::Start { order, .. } => {
-                    self.starts.push((order.key.name, Instant::now()));
-                    self.running.push_back((cluster, order.attempt));
+                    self.starts.push((order.key.name.clone(), Instant::now()));
                     events.extend(
                         [AttemptState::Accepted, AttemptState::Running].map(|state| ((cluster, order.attempt), state)),
                     );
+                    match &self.driver {
+                        // The driver is gone once the measurement is over.
+                        Some(driver) => _ = driver.send(RuntimeEvent::Started { cluster, order, at: Instant::now() }),
+                        None => self.running.push_back((cluster, order.attempt)),
+                    }
                     if self.running.len() > self.max_running {
                         events.extend(self.running.pop_front().map(|oldest| (oldest, AttemptState::Succeeded)));
                     }
                 }
-                Output::Stop { attempt, .. } => events.push(((cluster, attempt), AttemptState::Stopped)),
+                Output::Stop { attempt, .. } => match &self.driver {
+                    Some(driver) => _ = driver.send(RuntimeEvent::Stopping { attempt, at: Instant::now() }),
+                    None => events.push(((cluster, attempt), AttemptState::Stopped)),
+                },
                 _ => {}
             }
         }

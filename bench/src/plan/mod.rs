@@ -106,7 +106,8 @@ async fn throughput(
     }))
 }
 
-async fn metric(federation: &Federation, replica: usize, name: &str) -> Result<u64> {
+/// Returns a metric without labels.
+pub async fn metric(federation: &Federation, replica: usize, name: &str) -> Result<u64> {
     let (text, name) =
         (federation.get(federation.replicas[replica].http, "/metrics").await?, format!("tidewater_{name} "));
     Ok(text.lines().find_map(|line| line.strip_prefix(&name)).with_context(|| format!("no metric {name}"))?.parse()?)

@@ -136,7 +136,11 @@ pub async fn start(config: Config) -> Result<Running, StartError> {
     let boot = uuid::Uuid::new_v4().as_u64_pair().0;
     let settings = Settings { storage_limits: config.storage_limits, ..Settings::new(config.id, boot) };
     #[cfg(feature = "planted")]
-    let settings = Settings { release: played_release(settings.release), ..settings };
+    let settings = Settings {
+        release: played_release(settings.release),
+        reclaim_after_ms: test_reclaim_delay().unwrap_or(settings.reclaim_after_ms),
+        ..settings
+    };
     let archive_reader = driver.store().archive_reader();
     let mut replica = Replica::open(settings, driver)?;
     replica.set_event_listener(event_log::start(config.id).map_err(system("the event log's thread"))?);
@@ -191,6 +195,12 @@ pub async fn start(config: Config) -> Result<Running, StartError> {
         tasks,
         thread: Some(thread),
     })
+}
+
+/// Returns the reclaim delay that a test has set, in ms.
+#[cfg(feature = "planted")]
+fn test_reclaim_delay() -> Option<u64> {
+    std::env::var("TIDEWATER_TEST_RECLAIM_MS").ok()?.parse().ok()
 }
 
 /// Returns the release that a test build plays: today's or the next one (`engine::commands::next`).

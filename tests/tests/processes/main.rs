@@ -31,6 +31,7 @@ mod failover;
 mod federation;
 mod fenced;
 mod flux;
+mod full_fleet;
 mod gpus;
 mod grace;
 mod histories;
@@ -172,6 +173,13 @@ const TESTS: &[(&str, Test)] = &[
     ("clouds::gpu_jobs_run_on_matching_nodes", clouds::run_gpu_jobs),
     ("rights::checker_detects_missing_and_unused_permissions", rights::finds_faults),
     ("tokens::signatures_verify_against_published_keys", tokens::signatures_verify_against_published_keys),
+    ("full_fleet::churn_does_not_delay_reclaim", full_fleet::reclaim_under_churn),
+    ("full_fleet::unplaceable_demand_idles_no_gpu", full_fleet::unplaceable_demand),
+    ("full_fleet::gangs_reclaim_in_parallel", full_fleet::parallel_reclaim),
+    ("full_fleet::urgent_gangs_preempt_in_parallel", full_fleet::parallel_priorities),
+    ("full_fleet::gpu_owner_preempts_cpu_job", full_fleet::cpu_job_in_the_way),
+    ("full_fleet::min_run_time_postpones_preemption", full_fleet::min_run_time),
+    ("full_fleet::fair_share_overtakes_a_sweep", full_fleet::fair_share),
     ("shares::gpu_is_never_oversubscribed", shares::of_one_gpu),
     ("commands::queued_gang_explains_wait_then_starts", commands::waiting_gang),
     // This test is last, because it leaves little CPU to others.

@@ -22,6 +22,28 @@ class Row(NamedTuple):
     in_readme: bool = True
 
 
+def full(data: Any) -> Iterator[Row]:
+    for prefix, queued in [("", 10_000), ("long_queue_", 100_000)]:
+        run = {key.removeprefix(prefix): value for key, value in data.items() if key.startswith(prefix)}
+        for key, figure, target in [
+            ("submit_to_bound", f"5,000 full nodes, 200 pools, {queued:,} waiting gangs: submission to binding", 50),
+            ("freed_to_bound", "The same fleet: a job's end until its GPUs are bound again, at 50 per second", 500),
+        ]:
+            p50 = run[f"{key}_p50_ms"]
+            p99 = run[f"{key}_p99_ms"]
+            during_reclaim = run["during_reclaim"][f"{key}_p99_ms"]
+            result = f"p50 {p50:,.0f} ms, p99 {p99:,.0f} ms; p99 {during_reclaim:,.0f} ms during the reclaim"
+            yield Row(figure, result, f"p99 {target} ms", p99 <= target, in_readme=not prefix)
+        excess = run["reclaim_excess_s"]
+        unbound = run["owed_unbound"]
+        result = f"timed out: {unbound:,} still waited after {excess:.0f} s" if unbound else f"{excess:.1f} s"
+        figure = "The same fleet: reclaim for 1,000 jobs, time beyond delay and grace period"
+        yield Row(figure, result, "5 s", excess <= 5, in_readme=not prefix)
+        result = "{wasted_preemptions:,} of {preemptions:,}".format_map(run)
+        met = run["wasted_preemptions"] == 0 and run["preemptions"] > 0
+        yield Row("The same fleet: wasted preemptions", result, "0", met, in_readme=not prefix)
+
+
 def ingest(data: Any) -> Iterator[Row]:
     rate = data["node_updates_per_s_per_core"] / 1e6
     with_view = data["sizes"][-1]["node_updates_per_s_per_core_with_planner_view"] / 1e6
@@ -133,12 +155,12 @@ def load(name: str) -> Any:
     return json.loads((ROOT / "bench/results" / f"{name}.json").read_text(encoding="utf-8"))
 
 
-def table(*, full: bool) -> str:
+def table(*, all_rows: bool) -> str:
     text = "| Benchmark | Figure | Measured | Target | Met |\n|---|---|---|---|---|\n"
-    for benchmark in (ingest, plan, durable, failover, footprint, quality, landing, waits):
+    for benchmark in (full, ingest, plan, durable, failover, footprint, quality, landing, waits):
         name = benchmark.__name__
         for row in benchmark(load(name)):
-            if full or row.in_readme:
+            if all_rows or row.in_readme:
                 met = "yes" if row.met else "**no**"
                 text += f"| `{name}` | {row.figure} | {row.result} | {row.target} | {met} |\n"
     return text
@@ -148,7 +170,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--check", action="store_true", help="write nothing, and fail if a table is outdated")
     check = parser.parse_args().check
-    for page, content in [("README.md", table(full=False)), ("bench/README.md", table(full=True))]:
+    for page, content in [("README.md", table(all_rows=False)), ("bench/README.md", table(all_rows=True))]:
         current = (ROOT / page).read_text(encoding="utf-8")
         before, _, rest = current.partition(BEGIN)
         _, found, after = rest.partition(END)

@@ -138,7 +138,7 @@ pub(crate) fn plan(
             state.pools = prefer(&state.pools, first.as_ref());
             let wrong = make_plan(&state, capacity, (memory, &mut PlanCache::default()), at, limits);
             plan.preemptions = wrong.preemptions;
-            plan.memory.over_entitlement = wrong.memory.over_entitlement;
+            plan.memory.blocked_pools = wrong.memory.blocked_pools;
             return plan;
         }
         _ => {}

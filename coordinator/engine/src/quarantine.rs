@@ -102,17 +102,13 @@ pub(crate) fn next_end(state: &State, now: UnixMs) -> Option<UnixMs> {
     suspects.filter_map(|suspect| Some(suspect.quarantine_at(now)?.until)).min()
 }
 
-/// Identifies a tenant with quarantines during one plan.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct TenantId(usize);
-
 /// The quarantined nodes that each tenant avoids.
 #[derive(Debug, Default)]
-pub(crate) struct TenantQuarantines(BTreeMap<Tenant, (TenantId, AvoidedPlaces)>);
+pub(crate) struct TenantQuarantines(BTreeMap<Tenant, AvoidedPlaces>);
 
 impl TenantQuarantines {
     pub(crate) fn of(state: &State, capacity: &Capacity, now: UnixMs) -> Self {
-        let mut all: BTreeMap<Tenant, (TenantId, AvoidedPlaces)> = BTreeMap::new();
+        let mut all: BTreeMap<Tenant, AvoidedPlaces> = BTreeMap::new();
         for (cluster, node) in in_fleet(state, capacity, now) {
             let Scope::Tenants(tenants) = node.scope else { continue };
             let failures = u32::try_from(node.suspect.failures.len()).unwrap_or(u32::MAX);
@@ -120,20 +116,19 @@ impl TenantQuarantines {
             let avoided =
                 Avoided { until, attempt: AttemptNumber(0), failures, is_quarantine: true, is_refusal: false };
             for tenant in tenants {
-                let id = TenantId(all.len());
-                let (_, places) = all.entry(tenant.clone()).or_insert_with(|| (id, AvoidedPlaces::default()));
+                let places = all.entry(tenant.clone()).or_default();
                 places.nodes.entry(cluster.clone()).or_default().insert(node.name.clone(), avoided);
             }
         }
         Self(all)
     }
 
-    /// Adds the quarantined nodes of a workload's tenant to the places that it avoids. Returns the tenant if it has any.
-    pub(crate) fn add_to(&self, avoids: &mut AvoidedPlaces, workload: &Workload) -> Option<TenantId> {
+    /// Adds the quarantined nodes of a workload's tenant to the places that it avoids.
+    pub(crate) fn add_to(&self, avoids: &mut AvoidedPlaces, workload: &Workload) {
         if self.0.is_empty() {
-            return None;
+            return;
         }
-        let (id, places) = self.0.get(&Tenant::of(workload))?;
+        let Some(places) = self.0.get(&Tenant::of(workload)) else { return };
         for (cluster, nodes) in &places.nodes {
             let avoided = avoids.nodes.entry(cluster.clone()).or_default();
             for (node, quarantine) in nodes {
@@ -144,6 +139,5 @@ impl TenantQuarantines {
                 }
             }
         }
-        Some(*id)
     }
 }

@@ -124,6 +124,7 @@ fn commands() -> Vec<(&'static str, Command)> {
         moves: true,
         fleet: Amounts([(Resource::Gpu, 8000)].into()),
         clusters: [cluster("eu-1")].into(),
+        entitlements: None,
     };
     let growth = Growth {
         term: Term(3),
@@ -306,6 +307,7 @@ fn resized_attempt_encoding_is_stable() {
             moves: false,
             fleet: Amounts([(Resource::Gpu, 8000)].into()),
             clusters: [cluster("eu-1")].into(),
+            entitlements: None,
         })),
     ];
     let mut state = State::default();

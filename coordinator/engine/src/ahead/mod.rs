@@ -28,7 +28,6 @@ use crate::plan::{PlanCache, PlanLimits, PlannerMemory, plan_again};
 use crate::queue::PlanContext;
 use crate::queue::estimates::{Estimate, expected_end};
 use crate::state::reasons::Basis;
-use crate::state::recently_ended::SETTLING_MS;
 use crate::state::{Attempt, State, Workload};
 
 pub use edits::EditFault;
@@ -64,8 +63,6 @@ pub(crate) struct Projection {
     memory: PlannerMemory,
     cache: PlanCache,
     now: UnixMs,
-    /// When capacity can be reclaimed again in a cluster where attempts ended.
-    settles_at: Option<UnixMs>,
     /// In the order in which it happened.
     preempted: Vec<Preempted>,
     /// Attempts whose end was estimated: it must not be estimated anew once it has come.
@@ -86,7 +83,7 @@ impl Projection {
             capacity,
             memory,
             cache: PlanCache::default(),
-            settles_at: None,
+
             preempted: vec![],
             estimated: BTreeSet::new(),
             agenda: BTreeMap::new(),
@@ -103,7 +100,13 @@ impl Projection {
             self.plans += 1;
             self.work += self.state.queue_length();
             let before = (&self.memory, &mut self.cache);
-            let plan = plan_again(&self.state, &self.capacity, before, self.now, PlanLimits::of(MAX_BINDINGS));
+            let plan = plan_again(
+                &self.state,
+                &self.capacity,
+                before,
+                self.now,
+                PlanLimits { bindings: MAX_BINDINGS, explained: 0 },
+            );
             self.memory = plan.memory;
             let mut changed = false;
             for binding in plan.bindings {
@@ -152,8 +155,7 @@ impl Projection {
         let failed = self.state.waiting().filter_map(|key| self.state.workload(key)).filter(|w| !w.attempts.is_empty());
         let tried_again = crate::quarantine::next_end(&self.state, self.now);
         let allowed_again = failed.filter_map(|w| w.avoids(self.now).next_end()).chain(tried_again).min();
-        let reclaimed = [self.memory.next_reclaim(self.now), self.settles_at.take()].into_iter().flatten();
-        let reclaimed = reclaimed.filter(|at| *at > self.now && self.may_reclaim()).min();
+        let reclaimed = self.memory.next_plan().filter(|at| *at > self.now);
         let consolidated = self.memory.next_consolidation(self.now).filter(|_| self.state.queue_length() > 0);
         let next = [end, stopped, retried, allowed_again, reclaimed, consolidated].into_iter().flatten().min()?;
         self.now = self.now.max(next);
@@ -189,12 +191,6 @@ impl Projection {
             }
         }
         ended
-    }
-
-    /// Returns whether workloads can be preempted at all, and somebody waits.
-    fn may_reclaim(&self) -> bool {
-        let is_possible = !self.state.pools.is_unconfigured() || !self.state.indices.elastic.is_empty();
-        is_possible && self.state.queue_length() > 0
     }
 
     /// Returns how many live attempts have no expected end.
@@ -267,7 +263,7 @@ impl Projection {
         self.report(key, state);
         self.state.durations = durations;
         let held: Vec<GroupPlacement> = attempt.held().cloned().collect();
-        self.release(&attempt, &held);
+        release_in_frame(&mut self.capacity, &self.state, &attempt, &held);
     }
 
     /// Ends members of a live attempt, and releases their capacity.
@@ -283,13 +279,7 @@ impl Projection {
             at: self.now,
         };
         let _outcome = self.apply(Command::Report { cluster: attempt.cluster.clone(), report });
-        self.release(&attempt, members);
-    }
-
-    /// Releases the capacity of an attempt's members.
-    fn release(&mut self, attempt: &Attempt, members: &[GroupPlacement]) {
-        release_in_frame(&mut self.capacity, &self.state, attempt, members);
-        self.settles_at = Some(UnixMs(self.now.0.saturating_add(SETTLING_MS)));
+        release_in_frame(&mut self.capacity, &self.state, &attempt, members);
     }
 }
 

@@ -87,6 +87,7 @@ pub(crate) use end::end_attempt;
 pub use end_drained::DrainEnd;
 pub use fence::{Fence, fence_passes_after};
 pub use forget::MAX_REASON;
+pub use preempt::PlannedEntitlements;
 pub use refusal::Refusal;
 pub use submit_list::Submission;
 
@@ -437,6 +438,9 @@ pub struct Preemption {
     pub fleet: Amounts,
     /// The clusters whose capacity and attempts `fleet` includes.
     pub clusters: BTreeSet<ClusterName>,
+    /// `None` below feature level 7, where entitlements follow from `fleet` and the state.
+    #[n(8, default, level = 7)]
+    pub entitlements: Option<PlannedEntitlements>,
 }
 
 /// An attempt that ends because its GPUs are idle.

@@ -6,6 +6,7 @@
 //! must be a reason to preempt it:
 //!
 //! - its pool still exceeds its entitlement, of the fleet as the planner saw it;
+//! - its cpu or memory keeps the gang from GPUs;
 //! - it has a lower priority, in a pool that allows preemption within;
 //! - it was backfilled on this condition.
 //!
@@ -14,21 +15,38 @@
 use std::collections::BTreeSet;
 
 use protocol::control::StopCause;
+use protocol::ids::LogIndex;
 use protocol::placement::all_members;
 use protocol::workload::Preemptible;
 
 use super::context::CommandContext;
 use super::grow::resizable;
-use super::{Outcome, Preemption, Refusal, Shrink};
+use super::{Outcome, Preemption, Refusal, Shrink, Victim};
 use crate::lifecycle::{LifecycleEvent, Phase};
-use crate::quota::reclaim::{Preemptor, ReclaimRights};
+use crate::quota::division::{Entitlements, entitlements};
+use crate::quota::ledger::{Ledger, PoolAmounts, demands, held_in, of};
+use crate::quota::reclaim::Rights;
 use crate::state::MemberRemovalError;
-use crate::state::{PreemptionReason, State, TimelineEvent, Workload};
+use crate::state::usage::holds;
+use crate::state::{Attempt, PreemptionReason, State, TimelineEvent, Workload};
+
+/// The entitlements on which a preemption rests. The planner provides them, because only it knows which demand can
+/// be placed.
+#[derive(Debug, Clone, PartialEq, Eq, record::Record)]
+pub struct PlannedEntitlements {
+    /// The version of the pools, which must be the current one.
+    pub version: LogIndex,
+    /// For the pools of the gang and of its victims.
+    pub by_pool: Entitlements,
+}
+
+/// The attempts that have to end, each with its reason.
+type Stops<'p> = Vec<(&'p Victim, PreemptionReason)>;
 
 impl CommandContext<'_> {
     pub(super) fn preempt(&mut self, preemption: &Preemption) -> Result<Outcome, Refusal> {
         let stale = |why: String| Refusal::StalePreemption { by: preemption.by.clone(), why };
-        let (shrink_reasons, victim_reasons) = check(self.state, preemption).map_err(stale)?;
+        let (shrink_reasons, stops) = check(self.state, preemption).map_err(stale)?;
         let pool = self.state.workload(&preemption.by).map(|w| w.pool.clone()).expect("it was checked above");
         for (shrink, reason) in preemption.shrinks.iter().zip(shrink_reasons) {
             let Some(number) = self.stop_number(&shrink.key) else { continue };
@@ -42,7 +60,7 @@ impl CommandContext<'_> {
                 reason: Box::new(reason),
             });
         }
-        for (victim, reason) in preemption.victims.iter().zip(victim_reasons) {
+        for (victim, reason) in stops {
             let (by, pool, reason) = (Box::new(preemption.by.clone()), pool.clone(), Box::new(reason));
             let preempted = TimelineEvent::Preempted { attempt: victim.attempt, by, pool, reason };
             self.request_end(&victim.key, StopCause::Preempted, LifecycleEvent::Preempt, preempted);
@@ -52,18 +70,22 @@ impl CommandContext<'_> {
 }
 
 /// Returns the reason for each shrink, and for each victim.
-fn check(state: &State, preemption: &Preemption) -> Result<(Vec<PreemptionReason>, Vec<PreemptionReason>), String> {
+fn check<'p>(state: &State, preemption: &'p Preemption) -> Result<(Vec<PreemptionReason>, Stops<'p>), String> {
     state.check_planned_in(preemption.term)?;
     let by = state.workload(&preemption.by).filter(|w| w.uid == preemption.by_uid);
     let by = by.ok_or("the workload no longer exists")?;
     if by.phase != Phase::Queued {
         return Err(format!("the workload is {}, not Queued", by.phase));
     }
-    let preemptor = Preemptor::of(by);
-    let mut rights = ReclaimRights::new(state, preemption.fleet.clone(), &preemption.clusters);
-    if preemption.moves {
-        rights = rights.for_consolidation();
-    }
+    let held = held_in(state, &preemption.clusters);
+    let entitled = match &preemption.entitlements {
+        Some(planned) if planned.version == state.pools.version => planned.by_pool.clone(),
+        Some(_) => return Err("the pools have changed".into()),
+        None => entitlements(&state.pools, &preemption.fleet, &demands(state, &held, state.now)),
+    };
+    let ledger = Ledger::new(state, &preemption.clusters, preemption.fleet.clone(), entitled, held);
+    let rights = Rights::new(state, &ledger, by, preemption.moves, state.now);
+    let mut released = PoolAmounts::new();
     let mut seen = BTreeSet::new();
     let mut shrink_reasons = vec![];
     for shrink in &preemption.shrinks {
@@ -74,30 +96,48 @@ fn check(state: &State, preemption: &Preemption) -> Result<(Vec<PreemptionReason
         if !seen.insert(shrink.uid) {
             return Err(format!("{} is listed twice", shrink.key));
         }
-        let reason = rights.reason_for_members(&preemptor, workload, &shrink.members);
+        let reason = rights.reason_for_members(workload, &shrink.members, of(&released, &workload.pool));
         shrink_reasons.push(reason.ok_or_else(|| format!("there is no reason to take members from {}", shrink.key))?);
-        rights.release_members(state, workload, &shrink.members);
+        released.entry(workload.pool.clone()).or_default().add_all(&holds(&shrink.members));
     }
-    let mut victim_reasons = vec![];
+    let mut stops = Stops::new();
     for victim in &preemption.victims {
         let workload = state.workload(&victim.key).filter(|w| w.uid == victim.uid);
+        let live = workload.and_then(Workload::live_attempt).filter(|attempt| attempt.number == victim.attempt);
+        // On a busy fleet, one of many victims has nearly always ended meanwhile.
+        if preemption.entitlements.is_some() && live.is_none_or(|attempt| attempt.stop.is_some()) {
+            continue;
+        }
         let workload = workload.ok_or_else(|| format!("victim {} no longer exists", victim.key))?;
-        check_victim(workload, victim.attempt)?;
+        let live = live.ok_or_else(|| format!("attempt {} of {} is no longer live", victim.attempt, victim.key))?;
+        check_victim(workload, live)?;
         if !seen.insert(victim.uid) {
             return Err(format!("victim {} is listed twice", victim.key));
         }
-        let reason = rights.reason(state, &preemptor, workload);
-        victim_reasons.push(reason.ok_or_else(|| format!("there is no reason to preempt {}", victim.key))?);
-        rights.release(state, workload);
+        let reason = rights.reason(workload, of(&released, &workload.pool));
+        let reason = reason.ok_or_else(|| format!("there is no reason to preempt {}", victim.key))?;
+        if reason != PreemptionReason::Backfilled && state.protected_until(workload, live) > Some(state.now) {
+            return Err(format!("{} has not reached its minimum run time", victim.key));
+        }
+        stops.push((victim, reason));
+        if !preemption.moves {
+            released.entry(workload.pool.clone()).or_default().add_all(&holds(&live.placement));
+        }
     }
+    let reasons = || shrink_reasons.iter().chain(stops.iter().map(|(_, reason)| reason));
     // Backfilled workloads end for the gang whatever the entitlements are now. Only the planner can
     // check that of the gang's pool.
-    let only_backfilled =
-        shrink_reasons.is_empty() && victim_reasons.iter().all(|reason| *reason == PreemptionReason::Backfilled);
-    if !only_backfilled && !rights.hold_gang(state, &preemptor) {
+    let only_backfilled = shrink_reasons.is_empty() && reasons().all(|reason| *reason == PreemptionReason::Backfilled);
+    // A gang that only replaces work of its own pool may borrow as that did.
+    let reclaims =
+        |reason: &_| matches!(reason, PreemptionReason::OverEntitlement { .. } | PreemptionReason::StrandsGpus);
+    let may_borrow = preemption.entitlements.is_some() && !preemption.moves && !reasons().any(reclaims);
+    let has_quota = rights.exceeded_limit(&rights.needs, &released).is_none()
+        && (may_borrow || rights.exceeded_entitlement(&rights.needs, &released, false).is_none());
+    if !only_backfilled && !has_quota {
         return Err("its pool is not entitled to what it requests".into());
     }
-    Ok((shrink_reasons, victim_reasons))
+    Ok((shrink_reasons, stops))
 }
 
 /// Checks that an attempt has the members that it is to give up, and keeps its minimum.
@@ -115,10 +155,8 @@ fn check_shrink(state: &State, workload: &Workload, shrink: &Shrink) -> Result<(
     }
 }
 
-fn check_victim(workload: &Workload, attempt: protocol::ids::AttemptNumber) -> Result<(), String> {
+fn check_victim(workload: &Workload, live: &Attempt) -> Result<(), String> {
     let key = &workload.key;
-    let live = workload.live_attempt().filter(|a| a.number == attempt);
-    let live = live.ok_or_else(|| format!("attempt {attempt} of {key} is no longer live"))?;
     if live.stop.is_some() || workload.phase.after(LifecycleEvent::Preempt) != Some(Phase::Draining) {
         return Err(format!("{key} is {} and can't be preempted", workload.phase));
     }

@@ -138,6 +138,11 @@ impl<'a> TargetCluster<'a> {
         self.state.live_in(&self.cluster.info.name)
     }
 
+    /// Returns true if its last frame is recent enough for placements.
+    pub(crate) fn is_fresh(&self) -> bool {
+        self.frame.is_some_and(|frame| frame.fresh)
+    }
+
     /// Returns the time of the last command.
     pub(crate) fn now(&self) -> UnixMs {
         self.state.now
@@ -280,24 +285,6 @@ impl<'a> TargetCluster<'a> {
             }
         }
     }
-
-    /// Takes back the released capacity of an attempt's members. Returns false, and takes nothing,
-    /// if some of it is gone.
-    pub(crate) fn take_back(&mut self, workload: &Workload, attempt: &Attempt) -> bool {
-        let (rows, checkpoint) = (self.node_rows(), self.free_capacity.checkpoint());
-        for group in &attempt.placement {
-            let pods = self.members_of(workload, &group.group);
-            for share in &group.nodes {
-                let Some(row) = rows.get(&share.node) else { continue };
-                if self.free_capacity.on_node(*row).members(&group.each) < u64::from(share.members) {
-                    self.free_capacity.roll_back_to(checkpoint);
-                    return false;
-                }
-                self.free_capacity.take_for(pods.as_ref(), *row, &group.each, u64::from(share.members));
-            }
-        }
-        true
-    }
 }
 
 /// Returns how active a node's GPUs are, in steps of a quarter: a finer measure would change all
@@ -346,6 +333,10 @@ impl<'a> TargetClusters<'a> {
 
     pub(crate) fn get_mut(&mut self, name: &ClusterName) -> Option<&mut TargetCluster<'a>> {
         self.index_of(name).map(|index| self.at_mut(index))
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
     }
 
     pub(crate) fn is_empty(&self) -> bool {

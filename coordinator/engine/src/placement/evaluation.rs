@@ -11,7 +11,8 @@ pub(crate) use super::assignment::NodeVersion;
 use super::assignment::best_node;
 use super::avoidance::NotAvoided;
 use super::clusters::{LeastWaste, ModelOrder, TargetCluster};
-use super::fit::{BestFit, Fit, GangShape, GroupAssignment, GroupShape, NodeFilter, fit, packing_order};
+use super::filters::fits_on;
+use super::fit::{BestFit, Fit, GangShape, GroupAssignment, GroupShape, NodeFilter, fit, packing_order, total_waste};
 use super::obstacles::{obstacle_to_cluster, stale_capacity, too_little_free, too_small};
 use super::price::affordable_gangs;
 use super::requirements::Requirements;
@@ -41,9 +42,6 @@ impl FeasibleCluster {
 pub(crate) struct InfeasibleCluster {
     pub(crate) cluster: ClusterName,
     pub(crate) obstacle: Obstacle,
-    /// Whether the gang could run there once attempts have ended, or once the gangs ahead have
-    /// started.
-    pub(crate) may_fit_later: bool,
 }
 
 /// The result of evaluating a cluster.
@@ -152,27 +150,23 @@ pub(crate) fn why_infeasible(
     reserved: &ReservedNodes<'_>,
 ) -> InfeasibleCluster {
     let cluster = target.cluster.info.name.clone();
-    let infeasible = |obstacle, may_fit_later| InfeasibleCluster { cluster, obstacle, may_fit_later };
+    let infeasible = |obstacle| InfeasibleCluster { cluster, obstacle };
     if let Some(obstacle) = obstacle_to_cluster(target, requirements, framework, gang) {
-        return infeasible(obstacle, false);
+        return infeasible(obstacle);
     }
     let affordable = affordable_gangs(target, requirements.spec, gang);
     let gang = affordable.first().map_or(gang, |best| best);
     let shapes = target.shapes(gang, ModelOrder::InOrder, requirements.workload);
     let stale = stale_capacity(target);
     if let Some(obstacle) = too_small(target, requirements.workload, gang, &shapes).or(stale) {
-        return infeasible(obstacle, false);
+        return infeasible(obstacle);
     }
     if let Some(obstacle) = (reserved.obstacle)(target)
         && matches!(fit(&mut target.free_capacity, &NotAvoided, &shapes, &BestFit), Fit::Fits(..))
     {
-        return infeasible(obstacle, true);
+        return infeasible(obstacle);
     }
-    let obstacle = too_little_free(target, requirements.workload, gang);
-    // If the gang would not fit even once every attempt has ended, reserving nodes would only leave
-    // them idle.
-    let may_fit_later = fit(target.healthy(), &NotAvoided, &shapes, &BestFit) != Fit::No;
-    infeasible(obstacle, may_fit_later)
+    infeasible(too_little_free(target, requirements.workload, gang))
 }
 
 /// Returns the best placement for a gang in this cluster now, if it fits.
@@ -186,6 +180,28 @@ pub(crate) fn best_placement(
     let found = fit(&mut target.free_capacity, constraints.allowed, shapes, scorer);
     let Fit::Fits(assignments, waste) = found else { return None };
     let score = Score::new(target, constraints.requirements, gang, &assignments, waste, constraints.order);
+    Some(FeasibleCluster { cluster: target.cluster.info.name.clone(), score, assignments })
+}
+
+/// Scores a gang on given nodes. Returns `None` if it does not fit there now.
+pub(crate) fn evaluate_on(
+    target: &mut TargetCluster<'_>,
+    waste: &WasteModel,
+    requirements: &Requirements<'_>,
+    gang: &[GroupNeed],
+    assignments: Vec<GroupAssignment>,
+) -> Option<FeasibleCluster> {
+    let shapes = target.shapes(gang, ModelOrder::InOrder, requirements.workload);
+    let scorer = target.scorer(waste);
+    let capacity = &mut target.free_capacity;
+    let is_admitted = |(shape, assignment): (&GroupShape, &GroupAssignment)| {
+        assignment.nodes.iter().all(|(row, members)| shape.spread.most(shape.admitted(capacity, *row)) >= *members)
+    };
+    if !shapes.iter().zip(&assignments).all(is_admitted) || !fits_on(capacity, &shapes, &assignments, &BestFit) {
+        return None;
+    }
+    let waste = total_waste(capacity, &shapes, &assignments, &scorer)?;
+    let score = Score::new(target, requirements, gang, &assignments, waste, ModelOrder::InOrder);
     Some(FeasibleCluster { cluster: target.cluster.info.name.clone(), score, assignments })
 }
 
@@ -212,6 +228,15 @@ pub(crate) fn place_gang(
     assignments: &[GroupAssignment],
 ) -> Vec<GroupPlacement> {
     allocate(target, owner, gang, assignments);
+    placements(target, gang, assignments)
+}
+
+/// Returns the members of a gang by node.
+pub(crate) fn placements(
+    target: &TargetCluster<'_>,
+    gang: &[GroupNeed],
+    assignments: &[GroupAssignment],
+) -> Vec<GroupPlacement> {
     gang.iter().zip(assignments).map(|(need, assignment)| placement(target, need, assignment)).collect()
 }
 

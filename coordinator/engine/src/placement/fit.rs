@@ -83,7 +83,7 @@ impl GroupShape {
     }
 
     /// Returns the same without regard to zones and taints.
-    pub(super) fn admitted_by_filters(&self, row: u32) -> u64 {
+    pub(crate) fn admitted_by_filters(&self, row: u32) -> u64 {
         self.filters.as_ref().map_or(u64::MAX, |filters| filters.room_on_empty(row, &self.each))
     }
 

@@ -209,6 +209,22 @@ impl FreeCapacity {
         self.give(row, each, members);
     }
 
+    /// Sets what is free on a node, because this many members have arrived there, or have left if it is negative.
+    pub(crate) fn set_for(&mut self, pods: Option<&Arc<Members>>, row: u32, members: i64, free: FreeResources) {
+        if let Some(pods) = pods {
+            self.occupancy.record(self.checkpoint(), pods, row, members);
+        }
+        self.set_with_undo(row, self.on_node(row).clone(), free);
+    }
+
+    /// Returns a copy for searches that need no rankings.
+    pub(crate) fn unranked_copy(&mut self) -> Self {
+        let rankings = std::mem::take(&mut self.rankings);
+        let copy = self.clone();
+        self.rankings = rankings;
+        copy
+    }
+
     fn set_with_undo(&mut self, row: u32, free_before: FreeResources, after: FreeResources) {
         let before = self.generation;
         self.set(row, after);
@@ -257,6 +273,23 @@ impl FreeCapacity {
             }
         }
         self.marks.clear();
+    }
+
+    /// Returns the reservations and marks by row; none if no node has any.
+    pub(crate) fn marks(&self) -> &[Option<ReservationId>] {
+        &self.marks
+    }
+
+    /// Replaces all reservations and marks. Nodes whose mark stays keep their class and its rank.
+    pub(crate) fn set_marks(&mut self, marks: &[Option<ReservationId>]) {
+        if marks.is_empty() {
+            self.clear_marks();
+        }
+        for (row, mark) in (0u32..).zip(marks) {
+            if self.mark_of(row) != *mark {
+                self.reserve_for(row, *mark);
+            }
+        }
     }
 
     /// Returns the reservation of a node, or [`AVOIDED`].

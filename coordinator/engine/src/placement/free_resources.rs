@@ -206,6 +206,53 @@ impl FreeResources {
         }
     }
 
+    /// Removes what is free of the needs of several members, and returns it. Members with shares get all partly
+    /// allocated devices, since it is open which of them they will use.
+    pub(crate) fn withhold(&mut self, each: &Resources, members: u64) -> Self {
+        let wanted = each.times(members);
+        let (devices, shares) = match self.sharing.takes(each.gpu_milli) {
+            Some(share @ 1..DEVICE) => (members.div_ceil(self.sharing.on_a_device(share)), self.shares.clone()),
+            _ => (each.gpus().saturating_mul(members), Shares::new()),
+        };
+        let all = Resources {
+            cpu_milli: wanted.cpu_milli.min(self.all.cpu_milli),
+            memory_mib: wanted.memory_mib.min(self.all.memory_mib),
+            gpu_milli: devices.min(self.devices()) * DEVICE + shares.iter().copied().map(u64::from).sum::<u64>(),
+        };
+        let mut pods = self.pods;
+        pods.update(|free| free.min(members));
+        self.pods.update(|free| free.saturating_sub(members));
+        self.all = self.all.saturating_sub(&all);
+        self.shares.truncate(self.shares.len() - shares.len());
+        Self { all, shares, pods, ..*self }
+    }
+
+    /// Adds what [`Self::withhold`] has removed.
+    pub(crate) fn put_back(&mut self, withheld: &Self) {
+        self.all += withheld.all;
+        self.pods.update(|free| free.saturating_add(withheld.pods.free()));
+        self.shares.extend_from_slice(&withheld.shares);
+        self.shares.sort_unstable();
+    }
+
+    /// Releases members, but frees no more than `most` in all: the frame may show them as free already. Each share
+    /// counts as the free part of another device.
+    pub(crate) fn give_up_to(&mut self, each: &Resources, members: u64, most: &Resources) {
+        let gap = most.saturating_sub(&self.all);
+        let all = each.times(members);
+        self.pods.update(|free| free.saturating_add(members));
+        self.all.cpu_milli += all.cpu_milli.min(gap.cpu_milli);
+        self.all.memory_mib += all.memory_mib.min(gap.memory_mib);
+        if let Some(share @ 1..DEVICE) = self.sharing.takes(each.gpu_milli) {
+            let shares = members.min(gap.gpu_milli / share);
+            self.all.gpu_milli += shares * share;
+            self.shares.extend((0..shares).map(|_| share as u16));
+            self.shares.sort_unstable();
+        } else {
+            self.all.gpu_milli += each.gpus().saturating_mul(members).min(gap.gpu_milli / DEVICE) * DEVICE;
+        }
+    }
+
     /// Allocates several members that may need more than is free.
     pub(crate) fn take_at_most(&mut self, each: &Resources, members: u64) {
         let fitting = self.members(each).min(members);

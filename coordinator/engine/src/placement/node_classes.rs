@@ -15,7 +15,7 @@ use super::profiles::ProfileId;
 /// A GPU model, as an index of the cluster's sorted models; `None` for nodes without GPUs.
 pub(crate) type SkuId = Option<u16>;
 
-/// A reservation, as its index in the plan; or one of the marks below while a workload is being
+/// A reservation, as the index of its pool; or one of the marks below while a workload is being
 /// placed.
 pub(crate) type ReservationId = u16;
 /// A node where the current workload failed `n` times has the mark `FAILED + n`: it is not

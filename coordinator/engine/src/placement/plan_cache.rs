@@ -159,7 +159,8 @@ impl ClusterSummary {
 
     /// Returns whether all of this is what would be computed of these nodes now.
     fn is_valid(&self, free: &FreeCapacity, nodes: &[NodeCapacity]) -> bool {
-        let (mut anew, free_anew) = Self::new(nodes, self.is_open, self.in_flight.clone());
+        let (mut anew, mut free_anew) = Self::new(nodes, self.is_open, self.in_flight.clone());
+        free_anew.set_marks(free.marks());
         let is_same =
             |cached: &Option<FreeCapacity>, anew: &FreeCapacity| cached.as_ref().is_none_or(|cached| cached == anew);
         *free == free_anew
@@ -198,13 +199,12 @@ impl ClusterSummary {
         })
     }
 
-    /// Returns what the next plan can reuse. Allocations stay, because it finds most of them in flight.
+    /// Returns what the next plan can reuse. Allocations and reservations stay, because it has most of them too.
     pub(super) fn into_cached(mut self, mut free_capacity: FreeCapacity, nodes: &Nodes) -> CachedCluster {
         for other in [&mut self.empty, &mut self.healthy].into_iter().flatten() {
             other.roll_back_to(0);
             other.clear_marks();
         }
-        free_capacity.clear_marks();
         CachedCluster { nodes: nodes.clone(), summary: self, touched: free_capacity.commit(), free_capacity }
     }
 }

@@ -109,7 +109,7 @@ pub(crate) fn needs_one_zone(gang: &[GroupNeed]) -> bool {
 }
 
 /// Returns a gang that requires this zone.
-pub(super) fn in_zone(gang: &[GroupNeed], zone: &Zone) -> Vec<GroupNeed> {
+pub(crate) fn in_zone(gang: &[GroupNeed], zone: &Zone) -> Vec<GroupNeed> {
     let mut gang = gang.to_vec();
     gang.iter_mut().for_each(|group| group.zones.require = vec![zone.clone()]);
     gang

@@ -13,12 +13,11 @@ use crate::placement::exclusions::OTHER_ZONES;
 use crate::placement::plan_cache::PlanCache;
 use crate::plan::stops::{awaited_victims, time_left};
 use crate::plan::warnings::permanent_obstacles;
-use crate::queue::order::QueuePosition;
-use crate::queue::{SchedulingPass, StepOutcome};
-use crate::state::planner_memory::{PlannerMemory, RECLAIM_AFTER_MS};
+use crate::queue::SchedulingPass;
+use crate::state::planner_memory::PlannerMemory;
 use crate::state::reasons::{
     AwaitedEnd, Basis, Borrower, Candidate, Explanation, Grouped, Obstacle, QuotaBound, ReservationHolder, Reserved,
-    Shortfall, WaitCause, Waiting, largest_share, state_text,
+    Shortfall, WaitCause, WaitRule, Waiting, largest_share, state_text,
 };
 use crate::state::{Attempt, DrainEffect, ElasticSize, State, TimelineEntry, TimelineEvent, UnmetDependency, Workload};
 
@@ -27,7 +26,7 @@ const MOST_CHANGES: usize = 3;
 
 /// Explains a workload's state in any phase. `None` if no such workload is in memory.
 ///
-/// For a queued workload this runs a scheduling pass up to it, so that it gets the reason that the
+/// For a queued workload this runs a scheduling pass, so that it gets the reason that the
 /// planner would give with the same memory.
 pub fn explain(
     state: &State,
@@ -48,7 +47,7 @@ pub fn explain_workload(
     workload: &Workload,
 ) -> Explanation {
     let now = state.now.max(at);
-    let waiting = (workload.phase == Phase::Queued).then(|| waiting(state, (capacity, memory), at, workload));
+    let waiting = (workload.phase == Phase::Queued).then(|| waiting(state, (capacity, memory), at, workload)).flatten();
     Explanation {
         phase: workload.phase,
         summary: [
@@ -78,36 +77,20 @@ pub fn explain_workload(
     }
 }
 
-fn waiting(state: &State, (capacity, memory): (&Capacity, &PlannerMemory), at: UnixMs, workload: &Workload) -> Waiting {
+fn waiting(
+    state: &State,
+    (capacity, memory): (&Capacity, &PlannerMemory),
+    at: UnixMs,
+    workload: &Workload,
+) -> Option<Waiting> {
     let capacity = crate::quarantine::usable(state, capacity, at);
-    let mut pass = SchedulingPass::new(state, &capacity, memory, PlanCache::default(), at);
-    let waiting = |QueuePosition { position: place, of }, cause, candidates| {
-        let pool = workload.pool.clone();
-        Waiting { place, of, pool, cause, candidates, lent: vec![], reserved: None, rule: None }
-    };
-    while let Some((entry, outcome)) = pass.step() {
-        if entry.uid != workload.uid {
-            continue;
-        }
-        return match outcome {
-            StepOutcome::Waits(verdict) => {
-                let told = pass.waiting(&verdict);
-                // More quota would not help a gang that no cluster could hold.
-                let nowhere = || permanent_obstacles(state, &capacity, &workload.spec);
-                match matches!(told.cause, WaitCause::Quota(_)).then(nowhere).flatten() {
-                    Some(candidates) => {
-                        Waiting { cause: WaitCause::Impossible, candidates, lent: vec![], reserved: None, ..told }
-                    }
-                    None => told,
-                }
-            }
-            StepOutcome::Placed { decision, .. } => {
-                waiting(pass.position(), WaitCause::BeingPlaced, decision.candidates)
-            }
-        };
-    }
-    // A pass visits every queued workload, so this is never reached.
-    waiting(QueuePosition::default(), WaitCause::NoRoom, vec![])
+    let told = SchedulingPass::new(state, &capacity, memory, PlanCache::default(), at).explain(workload)?;
+    // More quota would not help a gang that no cluster could hold.
+    let nowhere = || permanent_obstacles(state, &capacity, &workload.spec);
+    Some(match matches!(told.cause, WaitCause::Quota(_)).then(nowhere).flatten() {
+        Some(candidates) => Waiting { cause: WaitCause::Impossible, candidates, lent: vec![], reserved: None, ..told },
+        None => told,
+    })
 }
 
 fn summary(workload: &Workload, waiting: Option<&Waiting>, now: UnixMs) -> String {
@@ -123,8 +106,8 @@ fn summary(workload: &Workload, waiting: Option<&Waiting>, now: UnixMs) -> Strin
                         left(*until, now)
                     )
                 }
-                Some(told @ Waiting { reserved: Some(reserved), lent, .. }) => {
-                    format!("{told}; {}", reservation(reserved, lent, now))
+                Some(told @ Waiting { reserved: Some(reserved), .. }) => {
+                    format!("{told}; {}", reservation(reserved, reclaimable(told), now))
                 }
                 Some(waiting) => waiting.to_string(),
                 None => String::new(),
@@ -340,7 +323,8 @@ fn last_failure(workload: &Workload) -> Option<String> {
 /// obstacle.
 fn cures(waiting: &Waiting, now: UnixMs) -> Vec<String> {
     let mut cures: Vec<String> = vec![];
-    for cure in every_cure(waiting, now) {
+    for cure in every_cure(waiting, now).into_iter().chain(waiting.rule.as_ref().and_then(|rule| rule_cure(rule, now)))
+    {
         if !cures.contains(&cure) {
             cures.push(cure);
         }
@@ -383,7 +367,7 @@ fn every_cure(waiting: &Waiting, now: UnixMs) -> Vec<String> {
         WaitCause::Quota(short) => vec![quota_cure(short)],
         WaitCause::Impossible | WaitCause::NoRoom => {
             let cures = waiting.candidates.iter().filter_map(|c| cure(c, now));
-            cures.chain(waiting.lent.iter().map(returns)).collect()
+            cures.chain(reclaimable(waiting).iter().map(|lent| returns(lent, waiting.rule.as_ref(), now))).collect()
         }
     }
 }
@@ -410,13 +394,34 @@ fn succeeds(awaited: &UnmetDependency) -> String {
     }
 }
 
-fn returns(lent: &Borrower) -> String {
+/// Returns the borrowers whose capacity may help a workload.
+fn reclaimable(waiting: &Waiting) -> &[Borrower] {
+    if waiting.rule == Some(WaitRule::NoVictims) { &[] } else { &waiting.lent }
+}
+
+fn returns(lent: &Borrower, rule: Option<&WaitRule>, now: UnixMs) -> String {
     let Borrower { pool, resource, held, entitled } = lent;
     let more = resource.show(held.saturating_sub(*entitled));
-    format!(
-        "pool {pool} returns the {more} {resource} that it borrowed: they are reclaimed after {}",
-        Span(RECLAIM_AFTER_MS)
-    )
+    let when = match rule {
+        Some(WaitRule::ReclaimDelay { until }) => {
+            format!(": they are reclaimed in {} if that makes room", left(*until, now))
+        }
+        _ => String::new(),
+    };
+    format!("pool {pool} returns the {more} {resource} that it borrowed{when}")
+}
+
+/// Explains how a rule stops keeping a workload waiting.
+fn rule_cure(rule: &WaitRule, now: UnixMs) -> Option<String> {
+    match rule {
+        WaitRule::StaticReservation { pool, resource } => {
+            Some(format!("pool {pool} lends its unused {resource} (type: ELASTIC)"))
+        }
+        WaitRule::MinRunTime { until } => {
+            Some(format!("the workloads in its way reach their minimum run time, in {}", left(*until, now)))
+        }
+        WaitRule::ReclaimDelay { .. } | WaitRule::NoVictims => None,
+    }
 }
 
 /// Explains how a workload would get enough quota.

@@ -19,7 +19,7 @@ use protocol::ids::{Uid, UnixMs, WorkloadKey};
 use crate::capacity::Capacity;
 use crate::commands::{Binding, DrainEnd, GrantCredit, Growth, IdleEnd, Preemption};
 use crate::quarantine;
-use crate::queue::{SchedulingPass, StepOutcome};
+use crate::queue::{PassOutcome, SchedulingPass};
 use crate::state::State;
 use crate::state::reasons::Waiting;
 
@@ -33,6 +33,10 @@ pub use warnings::{quick_warnings, warnings};
 
 /// How many waiting workloads a plan explains; [`explain`] explains any.
 pub const EXPLAINED: usize = 1_000;
+
+/// How many nodes explanations can look at in a few milliseconds. Each cluster counts as some more.
+const QUICKLY_EXPLAINED: usize = 50_000;
+const CLUSTER_OVERHEAD: usize = 50;
 
 /// The most records that a plan lets expire.
 pub const EXPIRATIONS: usize = 256;
@@ -56,7 +60,7 @@ pub struct Plan {
     pub expirations: Vec<(WorkloadKey, Uid)>,
     /// The memory for this leader's next plan.
     pub memory: PlannerMemory,
-    /// Why other workloads wait: the first [`EXPLAINED`] of the queues, as far as the plan got.
+    /// Why other workloads wait: the first [`EXPLAINED`] of the queues. Empty if it has the most bindings.
     pub waiting: BTreeMap<Uid, Waiting>,
 }
 
@@ -77,8 +81,7 @@ pub fn plan_on(state: &State, capacity: &Capacity, memory: &PlannerMemory, at: U
 pub struct PlanLimits {
     /// The most bindings.
     pub bindings: usize,
-    /// How many waiting workloads are explained. After that, workloads are skipped that are
-    /// equivalent to one that failed.
+    /// How many waiting workloads are explained.
     pub explained: usize,
 }
 
@@ -86,6 +89,14 @@ impl PlanLimits {
     /// Returns limits with this many bindings, and [`EXPLAINED`] explanations.
     pub fn of(bindings: usize) -> Self {
         Self { bindings, explained: EXPLAINED }
+    }
+
+    /// Returns limits like [`Self::of`], but without explanations if they would delay the next plan noticeably.
+    pub fn quick(bindings: usize, state: &State, capacity: &Capacity) -> Self {
+        let classes: usize = state.indices.equivalence_classes.by_pool().map(|(_, classes)| classes.heads.len()).sum();
+        let nodes: usize = capacity.clusters.values().map(|frame| frame.nodes.len() + CLUSTER_OVERHEAD).sum();
+        let is_quick = classes.min(EXPLAINED) * nodes <= QUICKLY_EXPLAINED;
+        Self { bindings, explained: if is_quick { EXPLAINED } else { 0 } }
     }
 }
 
@@ -116,44 +127,27 @@ pub(crate) fn make_plan(
     at: UnixMs,
     limits: PlanLimits,
 ) -> Plan {
-    let mut plan = Plan::default();
     let usable = quarantine::usable(state, capacity, at);
     let mut pass = SchedulingPass::new(state, &usable, memory, std::mem::take(cache), at);
-    while plan.bindings.len() < limits.bindings
-        && let Some((entry, outcome)) = pass.step()
-    {
-        match outcome {
-            StepOutcome::Placed { workload, cluster, placement, decision } => plan.bindings.push(Binding {
-                key: workload.key.clone(),
-                uid: workload.uid,
-                attempt: workload.next_attempt(),
-                term: state.term,
-                cluster,
-                placement,
-                decision: decision.into(),
-            }),
-            StepOutcome::Waits(reason) if plan.waiting.len() < limits.explained => {
-                plan.waiting.insert(entry.uid, pass.waiting(&reason));
-            }
-            // Without clusters nobody behind can be placed either, and enough workloads are
-            // explained.
-            StepOutcome::Waits(_) if !pass.has_clusters() => break,
-            StepOutcome::Waits(_) => pass.skip_equivalent_failures(),
-        }
-    }
-    let has_handled_all = plan.bindings.len() < limits.bindings;
-    (plan.preemptions, plan.memory) = pass.preempt(memory, has_handled_all);
-    (plan.credit_grants, plan.memory.credit) = pass.grant_credit(memory);
-    // Elastic workloads get only what everybody in the queues has left, and nothing while workloads
-    // are preempted.
-    if has_handled_all && plan.preemptions.is_empty() {
-        plan.growths = pass.grow(memory);
-    }
+    pass.run(limits.bindings);
+    let (credit_grants, credit) = pass.grant_credit();
+    let growths = pass.grow();
+    let waiting = pass.explain_queues(limits.explained);
+    let PassOutcome { bindings, preemptions, memory: mut next, cache: kept } = pass.finish();
+    *cache = kept;
     let now = state.now.max(at);
-    (plan.idle, plan.memory.idle_since) = idle::idle_attempts(state, capacity, &memory.idle_since, now);
-    plan.drains = drains::drained_attempts(state);
-    let overdue = state.overdue(now).take(EXPIRATIONS);
-    plan.expirations = overdue.map(|(key, uid)| (key.clone(), uid)).collect();
-    *cache = pass.into_cache();
-    plan
+    let (idle, idle_since) = idle::idle_attempts(state, capacity, &memory.idle_since, now);
+    next.credit = credit;
+    next.idle_since = idle_since;
+    Plan {
+        bindings,
+        preemptions,
+        growths,
+        credit_grants,
+        idle,
+        drains: drains::drained_attempts(state),
+        expirations: state.overdue(now).take(EXPIRATIONS).map(|(key, uid)| (key.clone(), uid)).collect(),
+        memory: next,
+        waiting,
+    }
 }

@@ -10,7 +10,8 @@ use crate::capacity::{Capacity, IDLE_AFTER_MS};
 use crate::placement::clusters::TargetClusters;
 use crate::queue::PlanContext;
 use crate::queue::fleet_usage::fleet_usage;
-use crate::quota::gang_entitlements::gang_entitlements;
+use crate::queue::room::Rooms;
+use crate::quota::division::entitlements;
 use crate::state::pools::CreditGrant;
 use crate::state::{Attempt, State};
 
@@ -37,8 +38,8 @@ pub struct PoolSummary {
 pub fn pools(state: &State, capacity: &Capacity, at: UnixMs) -> BTreeMap<PoolName, PoolSummary> {
     let context = PlanContext { state, now: state.now.max(at) };
     let usable = crate::quarantine::usable(state, capacity, at);
-    let usage = fleet_usage(context, &TargetClusters::new(state, &usable));
-    let entitled = gang_entitlements(state, &usage.fleet, &usage.held, &usage.demands, context.now);
+    let usage = fleet_usage(context, &mut TargetClusters::new(state, &usable), &mut Rooms::new(state));
+    let entitled = entitlements(&state.pools, &usage.fleet, &usage.demands);
     let mut all: BTreeMap<PoolName, PoolSummary> = entitled
         .into_iter()
         .map(|(pool, entitled)| (pool, PoolSummary { entitled, ..PoolSummary::default() }))

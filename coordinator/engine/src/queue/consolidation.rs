@@ -6,161 +6,177 @@
 //! right to reclaim capacity. It has three conditions instead:
 //!
 //! - Each moved workload is smaller than the gang, and none of the gang's pool ranks higher. All of
-//!   them fit on other nodes of their cluster at once, within the quota of their pools, and no
-//!   queued workload gets either first (`restarts`).
+//!   them fit on other nodes of their cluster at once, where each gets a claim.
 //! - They lose less work than the gang has lost by waiting: its size times the time for which it
 //!   has been blocked. So the waiting and the lost work cost at most about twice as much as with
 //!   knowledge of the future (the ski rental problem).
 //! - The gang has a reservation, and fits its pool's quota.
 
-use protocol::ids::{ClusterName, UnixMs};
-use protocol::pool::Resource;
-use protocol::workload::Preemptible;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
-use super::preemption::{BlockedGang, Freed, VictimScope, VictimsByCluster};
-use super::reservations::reservation_for_now;
-use super::restarts::Rehearsal;
-use super::victims::{VictimCandidate, VictimQuery, Victims, fits_after_pending_ends};
-use super::{LiveWorkload, SchedulingPass};
-use crate::commands::Preemption;
-use crate::quota::admission::AdmissionRequest;
-use crate::quota::reclaim::{Preemptor, ReclaimRights};
+use protocol::control::GroupPlacement;
+use protocol::ids::UnixMs;
+use protocol::pool::Resource;
+use protocol::workload::GroupNeed;
+
+use super::SchedulingPass;
+use super::request::PlacementRequest;
+use super::survey::on_rows;
+use super::victims::{Pick, Scope, VictimSet};
+use crate::placement::architecture::keep_architecture;
+use crate::placement::clusters::{ModelOrder, TargetCluster};
+use crate::placement::evaluation::{allocate, place_gang};
+use crate::placement::fit::{BestFit, Fit, fit};
+use crate::placement::gpu_taints::keep_off_gpu_nodes;
+use crate::quota::ledger::NOTHING;
+use crate::state::Workload;
 use crate::state::attained_service::{size, size_of_gang};
-use crate::state::planner_memory::{PlannerMemory, Reservation};
-use crate::state::usage::holds;
-use crate::state::{PreemptionReason, Workload};
+use crate::state::planner_memory::Claim;
 
 /// The time between two searches, in ms: each looks at all attempts of a cluster.
 const SEARCH_INTERVAL_MS: u64 = 10_000;
 
-/// The workloads to move for a gang.
-struct Consolidation {
-    /// The work that is lost at worst, in thousandths of a GPU times ms.
-    lost_work: u128,
-    /// By how much `lost_work` grows in a ms at most, until the workloads' next checkpoints.
-    growth: u64,
-    moved: Freed,
-    /// Where the gang starts.
-    reservation: Reservation,
-}
+/// The moved workloads, each with its new placement.
+type Destinations<'a> = Vec<(&'a Workload, Vec<GroupPlacement>)>;
 
 impl<'a> SchedulingPass<'a> {
-    /// Returns the preemption for the first gang for which a consolidation pays off. All queues
-    /// must have been handled: whoever still waits then can't use the capacity to which the
-    /// workloads move.
-    pub(super) fn consolidate(
-        &mut self,
-        blocked: &[BlockedGang<'a>],
-        rights: &ReclaimRights,
-        victims: &mut VictimsByCluster<'a>,
-        memory: &mut PlannerMemory,
-    ) -> Option<Preemption> {
-        let (state, now) = (self.context.state, self.context.now);
-        let lacks_capacity =
-            |gang: &&BlockedGang<'_>| gang.scope == VictimScope::AllPools && self.reservations.has(gang.workload.uid);
-        let gangs: Vec<&BlockedGang<'a>> = blocked.iter().filter(lacks_capacity).collect();
-        let is_due = memory.consolidated_at.is_none_or(|at| at.0.saturating_add(SEARCH_INTERVAL_MS) <= now.0);
-        if gangs.is_empty() || !is_due {
-            return None;
+    /// Moves workloads for the gangs for which that pays off. All queues must have been handled: whoever still waits
+    /// then can't use the capacity to which the workloads move.
+    pub(super) fn consolidate(&mut self) {
+        let now = self.context.now;
+        let mut gangs: Vec<&'a Workload> = self.reservations.holders().collect();
+        let is_due = self.memory.consolidated_at.is_none_or(|at| at.0.saturating_add(SEARCH_INTERVAL_MS) <= now.0);
+        if gangs.is_empty() || !is_due || self.review.is_paused() || self.focus.is_some() {
+            return;
         }
-        memory.consolidated_at = Some(now);
-        memory.consolidation_from.clear();
-        for gang in gangs {
-            let uid = gang.workload.uid;
-            let preemptor = Preemptor::of(gang.workload);
-            let waited_ms = memory.blocked_since(uid).map_or(0, |since| now.0.saturating_sub(since.0));
-            let size = size_of_gang(&gang.gang);
-            let lost_by_waiting = u128::from(size) * u128::from(waited_ms);
-            if !rights.hold_gang(state, &preemptor) {
-                continue;
+        self.next.consolidated_at = Some(now);
+        self.next.consolidation_from.retain(|uid, _| gangs.iter().any(|gang| gang.uid == *uid));
+        // The budget may not reach all gangs, so they take turns at being first.
+        let first = (now.0 / SEARCH_INTERVAL_MS) as usize % gangs.len();
+        gangs.rotate_left(first);
+        for (index, gang) in gangs.into_iter().enumerate() {
+            if index > 0 && !self.review.has_budget() {
+                return;
             }
-            let found =
-                gang.clusters.iter().filter_map(|name| self.consolidation_in(name, gang, &preemptor, rights, victims));
-            let Some(best) = found.min_by_key(|consolidation| consolidation.lost_work) else { continue };
-            if best.lost_work >= lost_by_waiting {
-                // With each ms of waiting the difference shrinks by this much.
-                let shrinks_by = u128::from(size.saturating_sub(best.growth));
-                if let Some(ms) = (best.lost_work - lost_by_waiting).checked_div(shrinks_by) {
-                    let ms = u64::try_from(ms).unwrap_or(u64::MAX).saturating_add(1).max(SEARCH_INTERVAL_MS);
-                    memory.consolidation_from.insert(uid, UnixMs(now.0.saturating_add(ms)));
-                }
-                continue;
+            self.next.consolidation_from.remove(&gang.uid);
+            let request = self
+                .request_of(gang)
+                .filter(|request| self.ledger.is_entitled_to(&gang.pool, &request.needs, &NOTHING));
+            if let Some(request) = request {
+                self.consolidate_for(&request);
             }
-            memory.reservations.insert(uid, best.reservation);
-            return Some(self.preemption(gang.workload, best.moved, true));
         }
-        None
+    }
+
+    fn consolidate_for(&mut self, request: &PlacementRequest<'a>) {
+        let now = self.context.now;
+        let uid = request.workload.uid;
+        let found = (0..self.placer.targets.len()).filter_map(|cluster| self.moves_in(cluster, request));
+        let Some((set, destinations)) = found.min_by_key(|(set, _)| set.lost_work()) else { return };
+        let own_size = size_of_gang(&request.gang);
+        let waited_ms = self.next.blocked_since(uid).map_or(0, |since| now.0.saturating_sub(since.0));
+        if let Some(deficit) = set.lost_work().checked_sub(u128::from(own_size) * u128::from(waited_ms)) {
+            // The moved workloads lose more with each ms too, at least until their next checkpoints.
+            let moved = set.victims.iter().map(|pick| size(&pick.members)).fold(0, u64::saturating_add);
+            if let Some(ms) = deficit.checked_div(own_size.saturating_sub(moved).into()) {
+                let ms = u64::try_from(ms).unwrap_or(u64::MAX).saturating_add(1).max(SEARCH_INTERVAL_MS);
+                self.next.consolidation_from.insert(uid, UnixMs(now.0.saturating_add(ms)));
+            }
+            return;
+        }
+        self.claim(request, &set, true);
+        let Some(of_gang) = self.claims.of(uid).map(|claim| claim.stored.clone()) else { return };
+        for (workload, placement) in destinations {
+            let claim = Claim {
+                uid: workload.uid,
+                attempt: workload.next_attempt(),
+                cluster: of_gang.cluster.clone(),
+                placement,
+                bypassed: workload.live_attempt().map(|attempt| attempt.decision.bypassed.clone()).unwrap_or_default(),
+                has_victims: false,
+                unconfirmed: vec![],
+                ..*of_gang
+            };
+            self.add_claim(workload, set.cluster, claim);
+        }
     }
 
     /// Returns the workloads of a cluster that lose least if they move for a gang.
-    fn consolidation_in(
+    fn moves_in(
         &mut self,
-        name: &ClusterName,
-        gang: &BlockedGang<'a>,
-        preemptor: &Preemptor<'a>,
-        rights: &ReclaimRights,
-        victims: &mut VictimsByCluster<'a>,
-    ) -> Option<Consolidation> {
-        let (context, state, now) = (self.context, self.context.state, self.context.now);
-        let access = self.reservations.access(gang.workload.uid, None);
-        let target = self.placer.targets.get_mut(name)?;
-        // Moved workloads take as much as they free: there must be enough capacity for the gang,
-        // only not on whole nodes.
-        let uses_gpus = gang.gang.iter().any(|group| group.each.gpu_milli > 0);
-        let scarce = if uses_gpus { Resource::Gpu } else { Resource::Cpu };
-        let is_full = target.initially_free().of(&scarce) < size_of_gang(&gang.gang);
-        let is_current =
-            target.frame.is_some_and(|frame| frame.fresh) && state.recently_ended_in(name, now).next().is_none();
-        if is_full || !is_current {
+        cluster: usize,
+        request: &PlacementRequest<'a>,
+    ) -> Option<(VictimSet<'a>, Destinations<'a>)> {
+        // Moved workloads take as much as they free: there must be enough capacity for the gang, only not on whole nodes.
+        let scarce = if request.class.total.gpu_milli > 0 { Resource::Gpu } else { Resource::Cpu };
+        let target = self.placer.targets.at(cluster);
+        if target.initially_free().of(&scarce) < size_of_gang(&request.gang) || !request.permits(target) {
             return None;
         }
-        let there = victims.entry(name.clone()).or_insert_with(|| Victims::of(target, context));
-        if fits_after_pending_ends(target, gang, &access, &there.ending) {
-            return None;
-        }
-        let may_move = |candidate: &&VictimCandidate<'a>| {
-            candidate.is_whole() && candidate.preemption_reason(rights, state, preemptor).is_some()
-        };
-        let movable: Vec<&VictimCandidate<'a>> = there.candidates.iter().filter(may_move).collect();
-        let query = VictimQuery { gang, preemptor, access: &access, rights, state };
-        let set = query.cheapest_set(target, &movable, &[])?;
-        let moved: Vec<LiveWorkload<'a>> = set.victims.iter().map(|c| (c.workload(), c.attempt())).collect();
-        if !self.fit_quota_again(&moved) {
-            return None;
-        }
-        let target = self.placer.targets.get_mut(name)?;
-        let (ledger, scorer) = (&self.ledger, &target.scorer(&self.placer.waste_model));
-        let rehearsal = Rehearsal { context, ledger, scorer, gang, rows: &set.rows, access: &access, moved: &moved };
-        if !rehearsal.all_start(target) {
-            return None;
-        }
-        let reservation = reservation_for_now(self.placer.targets.get(name)?, &set.rows, now);
-        let growth = moved.iter().map(|(_, attempt)| size(&attempt.placement)).fold(0, u64::saturating_add);
-        Some(Consolidation { lost_work: set.loss().work, growth, moved: set.freed(), reservation })
+        self.survey(cluster);
+        let scope = Some(Scope { other_pools: true, ..Scope::default() });
+        let found =
+            self.avoiding(request, |pass| pass.cheapest_victims(request, &[cluster], scope, &request.access, true));
+        let set = found.ok().filter(|set| !set.victims.is_empty())?;
+        let destinations = self.destinations(request, &set)?;
+        Some((set, destinations))
     }
 
-    /// Returns whether a workload is moving for a gang that is about to start.
-    pub(super) fn was_moved_for_due_gang(&self, workload: &Workload) -> bool {
-        let Some((gang, PreemptionReason::Consolidated)) =
-            workload.attempts.last().and_then(|attempt| workload.preempted_for(attempt.number))
-        else {
-            return false;
+    /// Places the moved workloads beside the gang, the largest first. Returns `None` if one does not fit.
+    fn destinations(&mut self, request: &PlacementRequest<'a>, set: &VictimSet<'a>) -> Option<Destinations<'a>> {
+        let survey = self.review.surveys.get_mut(&set.cluster)?;
+        let target = self.placer.targets.at_mut(set.cluster);
+        let mut after = survey.outlook.clone();
+        after.set_marks(target.free_capacity.marks());
+        self.review.victim_work += target.nodes().len() / 4;
+        let mut freed = BTreeMap::<u32, Vec<_>>::new();
+        for (workload, group) in
+            set.victims.iter().flat_map(|pick| pick.members.iter().map(|group| (pick.workload, group)))
+        {
+            for (row, members) in on_rows(&survey.rows, group) {
+                let gone = freed.entry(row).or_default();
+                gone.push((group.each, members));
+                let free = survey.free_after(row, survey.outlook.on_node(row), gone.iter().copied());
+                after.set_for(target.members_of(workload, &group.group).as_ref(), row, -members.cast_signed(), free);
+            }
+        }
+        let present = std::mem::replace(&mut target.free_capacity, after);
+        allocate(target, Some(request.workload), &request.gang, &set.assignments);
+        // The gang gives up its reservation.
+        let access = self.reservations.access(Some(&request.class.pool), None);
+        let mut moved: Vec<&Pick<'a>> = set.victims.iter().collect();
+        moved.sort_by_key(|pick| {
+            Reverse(pick.members.iter().map(|group| (group.each.gpu_milli, group.each.cpu_milli)).max())
+        });
+        let place = |pick: &Pick<'a>| {
+            let gang = as_placed(target, pick);
+            let mut avoids = pick.workload.avoids(self.context.now);
+            self.quarantines.add_to(&mut avoids, pick.workload);
+            target.avoid(&avoids);
+            let shapes = target.shapes(&gang, ModelOrder::InOrder, Some(pick.workload));
+            let found = fit(&mut target.free_capacity, &access, &shapes, &BestFit);
+            target.avoid_nothing(None);
+            let Fit::Fits(assignments, _) = found else { return None };
+            Some((pick.workload, place_gang(target, Some(pick.workload), &gang, &assignments)))
         };
-        self.reservations.is_due(gang)
+        let destinations = moved.into_iter().map(place).collect();
+        target.free_capacity = present;
+        destinations
     }
+}
 
-    /// Returns whether all of these workloads fit their pools' quotas again, parts of which may be
-    /// reserved for others.
-    fn fit_quota_again(&self, moved: &[LiveWorkload<'a>]) -> bool {
-        let pools = &self.context.state.pools;
-        let mut ledger = self.ledger.without(pools, moved.iter().copied());
-        moved.iter().all(|(workload, attempt)| {
-            let held = holds(attempt.held());
-            let admission =
-                AdmissionRequest { preemptible: Preemptible::Yes, end: None, may_use_reserved_quota: false };
-            let fits = ledger.shortfall(pools, &workload.pool, &held, admission).is_none();
-            ledger.allocate(pools, &workload.pool, &held, Preemptible::Yes);
-            fits
-        })
+/// Returns the gang of a running workload with its present architecture and GPU models, so that its image, its cost
+/// and its quota still hold.
+fn as_placed(target: &mut TargetCluster<'_>, pick: &Pick<'_>) -> Vec<GroupNeed> {
+    let mut gang = pick.workload.spec.gang();
+    for need in &mut gang {
+        let Some(placed) = pick.members.iter().find(|group| group.group == need.name) else { continue };
+        need.skus = placed.sku.iter().cloned().collect();
+        if target.profiles().has_arm() {
+            keep_architecture(need, target.nodes_of(std::slice::from_ref(placed)).into_iter());
+        }
     }
+    keep_off_gpu_nodes(target, pick.workload, &mut gang);
+    gang
 }

@@ -18,14 +18,15 @@ use protocol::pool::{Amounts, Resource};
 use protocol::workload::Preemptible;
 
 use super::SchedulingPass;
+use super::request::ClassId;
 use crate::commands::GrantCredit;
-use crate::quota::division::{Entitlements, allocation_unit, divided_resources, with_grants, without_grants};
-use crate::quota::gang_entitlements::first_gangs;
+use crate::quota::admission::{over_limit, over_reservation};
+use crate::quota::division::{Entitlements, allocation_unit, with_grants, without_grants};
 use crate::state::Workload;
 use crate::state::attained_service::size_of_gang;
 use crate::state::credit::{EntitlementCredit, Share};
-use crate::state::planner_memory::PlannerMemory;
 use crate::state::pools::CreditGrant;
+use crate::state::usage::needs;
 
 /// The bounds of a gang's turn, in ms. A turn is as long as the gang's earlier attempts have run:
 /// most jobs end soon, and one that has run for long is likely to go on. The upper bound applies to
@@ -38,18 +39,41 @@ const MAX_GRANT_MS: u64 = 24 * 3_600_000;
 /// for another, which then comes back: if they ended at once, that would never stop.
 const MIN_GRANT_MS: u64 = 10 * 60_000;
 
-impl SchedulingPass<'_> {
+/// How many gangs of a queue are considered.
+const FIRST_GANGS: usize = 16;
+
+impl<'a> SchedulingPass<'a> {
+    /// Returns the first gangs that still wait in a pool's queue and could start in an empty fleet, with their needs.
+    fn first_gangs(&self, pool: &PoolName) -> impl Iterator<Item = (&'a Workload, Amounts)> {
+        let state = self.context.state;
+        let entries = state.usage(pool).into_iter().flat_map(|usage| usage.queue.values());
+        let ready = entries.filter(|entry| !entry.dependent && !self.unplaceable.contains(&ClassId::of(&entry.class)));
+        ready.take(FIRST_GANGS).filter_map(move |entry| {
+            let gang = needs(&entry.class.gang);
+            let is_guaranteed = |spec| over_reservation(spec, pool, &Amounts::default(), &gang).is_none();
+            let could_start = entry.not_before <= Some(self.context.now)
+                && gang.iter().all(|(resource, needs)| needs <= self.ledger.fleet.of(resource))
+                && over_limit(&state.pools, &BTreeMap::new(), pool, &gang).is_none()
+                && (entry.class.preemptible == Preemptible::Yes || state.pools.spec(pool).is_some_and(is_guaranteed));
+            let waits = !self.placed.contains(&entry.uid) && self.claims.of(entry.uid).is_none();
+            Some((state.workload(&entry.key).filter(|_| could_start && waits)?, gang))
+        })
+    }
+
     /// Returns which grants begin, change or end, and the pools' credit.
-    pub(crate) fn grant_credit(&self, before: &PlannerMemory) -> (Vec<GrantCredit>, EntitlementCredit) {
+    pub(crate) fn grant_credit(&self) -> (Vec<GrantCredit>, EntitlementCredit) {
         let pools = &self.context.state.pools;
         if pools.is_unconfigured() {
             return (vec![], EntitlementCredit::default());
         }
-        let divided = divided_resources(pools, &self.fleet);
-        let entitlements = |unit| without_grants(pools, &self.fleet, &self.demands, &divided, unit);
+        if self.review.is_paused() {
+            return (vec![], self.memory.credit.clone());
+        }
+        let divided = self.ledger.divided.clone();
+        let entitlements = |unit| without_grants(pools, &self.ledger.fleet, &self.demands, &divided, unit);
         // Parts of a device add up to credit over time. Counted in whole devices, a pool whose
         // entitlement is less than one would earn nothing, or the credit of others.
-        let credit = self.credit(&before.credit, &divided, &entitlements(|_| 1));
+        let credit = self.credit(&self.memory.credit, &divided, &entitlements(|_| 1));
         let regular = entitlements(allocation_unit);
         let floors = Floors::new(self, &divided, &regular);
         let decision = GrantDecision { pass: self, divided: &divided, regular: &regular, floors, credit: &credit };
@@ -104,7 +128,7 @@ impl<'p> Floors<'p> {
         let grants = pools.credit_grants();
         let beside = |own: Option<&PoolName>| {
             let others = grants.iter().filter(|(pool, _)| Some(*pool) != own).map(|(pool, grant)| (pool, &grant.to));
-            with_grants(pools, &pass.fleet, &pass.demands, divided, others)
+            with_grants(pools, &pass.ledger.fleet, &pass.demands, divided, others)
         };
         let beside_all = if grants.is_empty() { regular.clone() } else { beside(None) };
         Self { beside_all, beside_others: grants.keys().map(|pool| (pool, beside(Some(pool)))).collect() }
@@ -117,8 +141,8 @@ impl<'p> Floors<'p> {
 }
 
 /// The inputs of the decision about a grant.
-struct GrantDecision<'p> {
-    pass: &'p SchedulingPass<'p>,
+struct GrantDecision<'p, 'a> {
+    pass: &'p SchedulingPass<'a>,
     divided: &'p BTreeSet<Resource>,
     /// The entitlements without any grant.
     regular: &'p Entitlements,
@@ -137,17 +161,16 @@ struct GrantCandidate<'p> {
     lasts_ms: u64,
 }
 
-impl<'p> GrantDecision<'p> {
+impl<'p, 'a> GrantDecision<'p, 'a> {
     fn held(&self, pool: &PoolName, resource: &Resource) -> u64 {
         self.pass.ledger.held(pool).of(resource)
     }
 
     /// Returns the first waiting gangs of a pool, each with what the pool would have to be entitled
     /// to for it. That is empty if the gang fits already, or if no grant can help it.
-    fn lacking(&self, pool: &'p PoolName) -> impl Iterator<Item = (&'p Workload, Amounts)> {
-        let SchedulingPass { context, fleet, placed, .. } = self.pass;
-        let is_waiting = |(gang, _): &(&Workload, Amounts)| !placed.contains(&gang.uid);
-        first_gangs(context.state, fleet, context.now, pool).filter(is_waiting).map(|(gang, needs)| {
+    fn lacking(&self, pool: &'p PoolName) -> impl Iterator<Item = (&'a Workload, Amounts)> {
+        let fleet = &self.pass.ledger.fleet;
+        self.pass.first_gangs(pool).map(|(gang, needs)| {
             let mut to = Amounts::default();
             let is_preemptible = gang.spec.preemptible == Preemptible::Yes;
             for (resource, more) in needs.iter().filter(|(r, _)| self.divided.contains(r) && is_preemptible) {
@@ -253,12 +276,12 @@ impl<'p> GrantDecision<'p> {
     /// Returns whether a pool would be entitled to what a grant promises, beside the other grants
     /// if these go on. Reservations, limits or those grants may be in its way.
     fn fits(&self, candidate: &GrantCandidate<'_>, others_go_on: bool) -> bool {
-        let SchedulingPass { context, fleet, demands, .. } = self.pass;
+        let SchedulingPass { context, ledger, demands, .. } = self.pass;
         let pools = &context.state.pools;
         let others = pools.credit_grants().iter().filter(|(other, _)| others_go_on && *other != candidate.pool);
         let grants: Vec<_> =
             others.map(|(pool, grant)| (pool, &grant.to)).chain([(candidate.pool, &candidate.to)]).collect();
-        let entitled = with_grants(pools, fleet, demands, self.divided, grants.iter().copied());
+        let entitled = with_grants(pools, &ledger.fleet, demands, self.divided, grants.iter().copied());
         let of = |amounts: &Entitlements, pool, resource| amounts.get(pool).map_or(0, |amounts| amounts.of(resource));
         grants.into_iter().all(|(pool, to)| {
             to.iter().all(|(resource, to)| of(&entitled, pool, resource) >= to.min(of(demands, pool, resource)))

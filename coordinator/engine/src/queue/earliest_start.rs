@@ -33,11 +33,6 @@ pub(super) struct EarliestStart {
 }
 
 impl EarliestStart {
-    /// Returns the start of a gang that waits only for a frame to show these nodes as free.
-    pub(super) fn with_next_frame(rows: Vec<u32>, now: UnixMs) -> Self {
-        Self { rows, at: Some(now), waits_for: 0, last: None }
-    }
-
     /// Returns a key that orders starts, the earliest first.
     pub(super) fn rank(&self) -> (bool, Option<UnixMs>, usize) {
         (self.at.is_none(), self.at, self.waits_for)

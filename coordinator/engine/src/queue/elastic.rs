@@ -3,8 +3,8 @@
 //!
 //! They get nothing that is reserved, and nothing in a cluster where a gang waits for capacity:
 //! small free parts there may add up to what it needs. A gang of the same pool takes extra members
-//! back as soon as it needs their capacity, and one of another pool when theirs has exceeded its
-//! entitlement for `reclaim_after_ms` (`preemption`). Each change costs the start of a member. So
+//! back as soon as it needs their capacity, and one of another pool after the reclaim delay if theirs
+//! exceeds its entitlement (`preemption`). Each change costs the start of a member. So
 //! an attempt grows only after it has run unchanged for `reclaim_after_ms`, which limits changes
 //! back and forth.
 
@@ -30,7 +30,6 @@ use crate::placement::price::cost_per_hour;
 use crate::placement::requirements::Requirements;
 use crate::placement::zones::requests_efa;
 use crate::quota::admission::AdmissionRequest;
-use crate::state::planner_memory::PlannerMemory;
 use crate::state::usage::needs;
 use crate::state::{Attempt, QueueKey, Workload};
 
@@ -47,9 +46,12 @@ struct GrowingAttempt<'a> {
 }
 
 impl<'a> SchedulingPass<'a> {
-    /// Returns which attempts get members.
-    pub(crate) fn grow(&mut self, before: &PlannerMemory) -> Vec<Growth> {
-        let elastic = self.context.state.elastic().filter(|(w, a)| self.may_grow(w, a, before));
+    /// Returns which attempts get members. None do while the queues have more to place, or workloads are preempted.
+    pub(crate) fn grow(&mut self) -> Vec<Growth> {
+        if self.is_cut_short() || !self.preemptions.is_empty() {
+            return vec![];
+        }
+        let elastic = self.context.state.elastic().filter(|(w, a)| self.may_grow(w, a));
         let mut growing: Vec<GrowingAttempt<'a>> = elastic
             .map(|(workload, attempt)| GrowingAttempt {
                 workload,
@@ -85,33 +87,33 @@ impl<'a> SchedulingPass<'a> {
 
     /// Returns whether an attempt runs, has kept its size for a while, and is in a cluster where
     /// nobody waits for capacity.
-    fn may_grow(&self, workload: &Workload, attempt: &Attempt, before: &PlannerMemory) -> bool {
+    fn may_grow(&self, workload: &Workload, attempt: &Attempt) -> bool {
         let now = self.context.now;
         let Some(target) = self.placer.targets.get(&attempt.cluster) else { return false };
         let is_steady =
-            attempt.sized_at().is_some_and(|since| since.0.saturating_add(before.reclaim_after_ms) <= now.0);
+            attempt.sized_at().is_some_and(|since| since.0.saturating_add(self.memory.reclaim_after_ms) <= now.0);
         let is_settled = attempt.resize.as_ref().is_none_or(|resize| resize.settled);
         workload.phase == Phase::Running
             && attempt.stop.is_none()
             && is_settled
             && is_steady
             && is_usable(target)
-            && target.frame.is_some_and(|frame| frame.fresh)
+            && target.is_fresh()
             && target.cluster.incarnation == attempt.incarnation
-            && !self.contended.contains(&attempt.cluster)
+            && self.placer.targets.index_of(&attempt.cluster).is_some_and(|cluster| !self.contended.contains(&cluster))
             && !workload.avoids(now).clusters.contains_key(&attempt.cluster)
     }
 
     /// Adds one member to an attempt if its pool has quota and its cluster has capacity for it.
     fn add_member(&mut self, growing: &GrowingAttempt<'a>) -> Option<GroupPlacement> {
         let GrowingAttempt { workload, attempt, members: all, .. } = growing;
-        let pools = &self.context.state.pools;
+
         let elastic: Vec<_> = workload.spec.elastic().collect();
         let is_below_maximum = |group: &&GroupPlacement| {
             let most = elastic.iter().find(|(name, ..)| **name == group.group).map_or(0, |(_, _, most)| *most);
             members(group) < most
         };
-        let admission = AdmissionRequest { preemptible: Preemptible::Yes, end: None, may_use_reserved_quota: false };
+        let admission = AdmissionRequest { preemptible: Preemptible::Yes, position: None, end: None, borrows: true };
         for group in all.iter().filter(is_below_maximum) {
             let mut need = GroupNeed {
                 name: group.group.clone(),
@@ -123,7 +125,7 @@ impl<'a> SchedulingPass<'a> {
                 constraints: workload.spec.constraints_of(&group.group),
             };
             let more = needs(std::slice::from_ref(&need));
-            if self.ledger.shortfall(pools, &workload.pool, &more, admission).is_some() {
+            if self.ledger.shortfall(&workload.pool, &more, admission).is_some() {
                 continue;
             }
             let mut avoids = workload.avoids(self.context.now);
@@ -146,13 +148,13 @@ impl<'a> SchedulingPass<'a> {
             });
             let shapes = target.shapes(gang, ModelOrder::InOrder, Some(workload));
             let requirements = Requirements::without_data(&workload.spec);
-            let access = ReservationAccess::default();
+            let access = ReservationAccess::NONE;
             let constraints = Constraints { requirements: &requirements, allowed: &access, order: ModelOrder::InOrder };
             let found = best_placement(target, &target.scorer(&self.placer.waste_model), gang, &shapes, &constraints);
             closed.into_iter().for_each(|(row, reserved)| target.free_capacity.reserve_for(row, reserved));
             let Some(found) = found else { continue };
             allocate(target, Some(workload), gang, &found.assignments);
-            self.ledger.allocate(pools, &workload.pool, &more, Preemptible::Yes);
+            self.ledger.allocate(&workload.pool, &more, Preemptible::Yes);
             let nodes = found.assignments.first()?.nodes.keys().filter_map(|row| target.node(*row));
             let nodes = nodes.map(|node| NodeShare { node: node.name.clone(), members: 1 }).collect();
             return Some(GroupPlacement { nodes, ..group.clone() });

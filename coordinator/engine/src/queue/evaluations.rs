@@ -151,7 +151,7 @@ impl<'a> SchedulingPass<'a> {
             let name = &target.cluster.info.name;
             if let Some((workload, cluster)) = request.companion.clone().filter(|(_, cluster)| cluster != name) {
                 let obstacle = Obstacle::ElsewhereThan { workload, cluster };
-                return InfeasibleCluster { cluster: name.clone(), obstacle, may_fit_later: false };
+                return InfeasibleCluster { cluster: name.clone(), obstacle };
             }
             let mut why =
                 || Box::new(why_infeasible(target, &request.requirements, request.framework, gang, &reserved));

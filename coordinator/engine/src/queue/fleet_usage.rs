@@ -3,23 +3,32 @@
 //! The fleet is what can be allocated: free capacity of usable clusters, and what attempts hold or
 //! have just released there. A cluster that is lost or has sent no capacity counts for nothing, and
 //! neither does what attempts hold in it.
+//!
+//! Demand counts only as far as it can be placed. Otherwise a job with a mistyped region would lower the entitlements
+//! of all other pools.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use protocol::ids::{ClusterName, PoolName};
-use protocol::pool::Amounts;
+use protocol::ids::ClusterName;
+use protocol::pool::{Amounts, Resource};
 
 use super::PlanContext;
+use super::request::ClassId;
+use super::room::{Rooms, View};
+use crate::level::Level;
 use crate::placement::clusters::{TargetCluster, TargetClusters};
-use crate::quota::admission::Ledger;
-use crate::quota::gang_entitlements::gang_entitlements;
-use crate::quota::reclaim::{PoolTotals, pool_totals};
+use crate::quota::ledger::{PoolAmounts, backing_off, demands, held_in};
+use crate::state::QueueKey;
+use crate::state::usage::needs;
 
 /// The fleet's resources, and the usage and demand of each pool.
 pub(crate) struct FleetUsage {
+    pub(super) usable: BTreeSet<ClusterName>,
     pub(crate) fleet: Amounts,
-    pub(crate) held: BTreeMap<PoolName, Amounts>,
-    pub(crate) demands: BTreeMap<PoolName, Amounts>,
+    pub(crate) held: PoolAmounts,
+    pub(crate) demands: PoolAmounts,
+    /// The classes that don't count as demand.
+    pub(super) unplaceable: BTreeSet<ClassId>,
 }
 
 /// Returns whether a cluster counts as part of the fleet.
@@ -28,20 +37,78 @@ pub(crate) fn is_usable(target: &TargetCluster<'_>) -> bool {
 }
 
 /// Adds up what the fleet has and what pools hold and demand, before anything is placed.
-pub(crate) fn fleet_usage(context: PlanContext<'_>, targets: &TargetClusters<'_>) -> FleetUsage {
+pub(crate) fn fleet_usage(
+    context: PlanContext<'_>,
+    targets: &mut TargetClusters<'_>,
+    rooms: &mut Rooms<'_>,
+) -> FleetUsage {
     let usable: BTreeSet<ClusterName> =
         targets.values().filter(|t| is_usable(t)).map(|t| t.cluster.info.name.clone()).collect();
-    let PoolTotals { held, demands } = pool_totals(context.state, &usable, context.now);
+    let held = held_in(context.state, &usable);
+    let demands = demands(context.state, &held, context.now);
     let mut fleet = Amounts::default();
     for target in targets.values().filter(|target| usable.contains(&target.cluster.info.name)) {
         fleet.add_all(target.initially_free());
     }
     held.values().for_each(|held| fleet.add_all(held));
-    // Without pools there are no entitlements that could dip.
+    let mut usage = FleetUsage { usable, fleet, held, demands, unplaceable: BTreeSet::new() };
     if !context.state.pools.is_unconfigured() {
-        add_just_released(&mut fleet, context, targets, &usable);
+        add_just_released(&mut usage.fleet, context, targets, &usage.usable);
+        // Below that level, replicas check preemptions against all demand.
+        if context.state.level >= Level(7) {
+            usage.remove_unplaceable(context, targets, rooms);
+            usage.cap_models();
+        }
     }
-    FleetUsage { fleet, held, demands }
+    usage
+}
+
+impl FleetUsage {
+    /// Removes the demand of gangs that no usable cluster could hold.
+    fn remove_unplaceable(
+        &mut self,
+        context: PlanContext<'_>,
+        targets: &mut TargetClusters<'_>,
+        rooms: &mut Rooms<'_>,
+    ) {
+        let PlanContext { state, now } = context;
+        let mut removed = PoolAmounts::new();
+        for (pool, classes) in state.indices.equivalence_classes.by_pool() {
+            for (position, class) in &classes.heads {
+                if rooms.of((class, *position), targets, View::Healthy, 0).may_hold(class) {
+                    continue;
+                }
+                self.unplaceable.insert(ClassId::of(class));
+                let size = classes.size_of(class);
+                let sum = removed.entry(pool.clone()).or_default();
+                needs(&class.gang)
+                    .0
+                    .into_iter()
+                    .for_each(|(resource, each)| sum.add(resource, each.saturating_mul(size)));
+            }
+        }
+        // These were never counted.
+        let uncounted =
+            backing_off(state, now).filter_map(|workload| state.queue_entry(&workload.pool, QueueKey::of(workload)));
+        for entry in uncounted.filter(|entry| self.unplaceable.contains(&ClassId::of(&entry.class))) {
+            removed.entry(entry.class.pool.clone()).or_default().take_all(&needs(&entry.class.gang));
+        }
+        removed.into_iter().for_each(|(pool, amounts)| self.demands.entry(pool).or_default().take_all(&amounts));
+    }
+
+    /// Removes a pool's demand for more GPUs of one model than the fleet has.
+    fn cap_models(&mut self) {
+        for demand in self.demands.values_mut() {
+            let models = demand.iter().filter(|(resource, _)| matches!(resource, Resource::Model(_)));
+            let mut beyond = Amounts::default();
+            for (model, wanted) in models {
+                let more = wanted.saturating_sub(self.fleet.of(model));
+                beyond.add(model.clone(), more);
+                beyond.add(Resource::Gpu, more);
+            }
+            demand.take_all(&beyond);
+        }
+    }
 }
 
 /// Adds what attempts have released and the frames still show as used. Otherwise all entitlements would dip until
@@ -68,11 +135,4 @@ fn add_just_released(
             missing.take(resource, amount);
         }
     }
-}
-
-/// Opens the ledger of a plan.
-pub(crate) fn ledger(context: PlanContext<'_>, usage: FleetUsage) -> Ledger {
-    let FleetUsage { fleet, held, demands } = usage;
-    let entitled = gang_entitlements(context.state, &fleet, &held, &demands, context.now);
-    Ledger::new(&context.state.pools, &context.state.indices.usage, fleet, entitled, held)
 }

@@ -1,95 +1,89 @@
-//! Scheduling of queued workloads. A plan makes one pass over all queues, and each step of the pass
-//! handles one workload. The caller turns a placement into a command, which is checked again when
-//! it is applied.
+//! Scheduling of queued workloads. A plan makes one pass over the queues. The caller turns its decisions into
+//! commands, which are checked again when they are applied.
 //!
-//! 1. **Ordering** (`order`): the pool that uses the smallest part of its entitlement is next,
-//!    until one of its workloads is placed. Within a pool the order is that of the stored queue
-//!    keys: highest priority first, then earliest submission, or least attained service if the pool
-//!    says so.
-//! 2. **Candidates** (`candidates`): the gang must fit its pool's quota, and every cluster is
-//!    evaluated for it. The best feasible cluster gets the workload.
-//! 3. **Reservations** (`reservations`): if no cluster has enough free capacity, the first such
-//!    gang of each pool gets nodes reserved where it can start earliest (`earliest_start`), up to a
-//!    limit for very many pools. This bounds its wait behind smaller ones.
-//! 4. **Preemption** (`preemption`), after the pass: gangs within their pool's entitlement take
-//!    back capacity from pools that exceed theirs, and small workloads make way for gangs that need
-//!    whole nodes (`consolidation`).
+//! 1. **Claims** (`claims`): gangs for which capacity was freed start there. Nobody else gets any of it.
+//! 2. **Entitled work** (`turns`), in the `order` of pools and queues. A gang within its pool's entitlement gets the
+//!    best cluster (`candidates`). If none has room, it gets a claim where attempts are ending or can be preempted
+//!    (`preemption`). Failing that, the first such gang of each pool gets nodes reserved (`reservations`).
+//! 3. **Borrowing** (`turns`): whatever still fits starts, beyond entitlements and on reserved nodes.
+//! 4. Small workloads make way for gangs that need whole nodes (`consolidation`), `elastic` workloads take what is
+//!    left, and pools that got too little for a long time are entitled to more for a while (`credit_grants`).
 //!
-//! | Who may use nodes that are reserved for a gang | Until |
-//! |---|---|
-//! | workloads that end before its expected start, by their longest expected duration | they end |
-//! | preemptible workloads that fit nowhere else (`backfill`) | the gang can start without them |
-//! | all others, and new members of elastic workloads | never |
+//! So owed capacity arrives because every blocked gang has its own search, no GPU stays idle because of step 3, and
+//! no preemption is wasted because each has a claim.
 //!
-//! | Who is preempted for a gang | Condition |
-//! |---|---|
-//! | workloads that were backfilled on its reservation | it can start once they are gone |
-//! | workloads of pools that exceed their entitlement | they have done so for `reclaim_after_ms` |
-//! | extra members of elastic workloads in its own pool | none |
-//! | other workloads of its own pool | the pool allows it, and the gang was blocked for `reclaim_after_ms` |
-//! | small workloads on nodes that it needs as a whole | they fit elsewhere in their cluster |
-//!
-//! Capacity that nobody in the queues can use then goes to elastic workloads (`elastic`), and pools
-//! that got less than their entitlement for a long time may exceed it for a while
-//! (`credit_grants`).
+//! A full fleet has long queues in which nearly nothing fits. An upper bound (`room`) rejects most gangs without a
+//! search, the remaining searches have a budget (`review`), and waits are explained only on request (`waits`).
 //!
 //! | Term | Meaning |
 //! |---|---|
 //! | gang | All members (pods or processes) of a workload, in groups of equal members. They start together |
 //! | attempt | One run of a workload. What it holds counts until it is known to be gone |
-//! | entitlement | What a pool may hold now. It depends on the fleet, on all pools' demand, and on their shares. A pool without competition is entitled to more, and exceeds its entitlement once others' demand returns |
+//! | entitlement | The part of the fleet that a pool is owed now. It depends on all pools' demand and shares |
 //! | quota | A pool's limits: its entitlement, its hard limit, and for non-preemptible workloads its guaranteed share (`QuotaBound::Reservation`) |
-//! | reservation | Nodes that are kept for one waiting gang. In the ledger: quota that is kept for it |
+//! | reservation | Nodes on which a waiting gang goes first. In the ledger: the same for quota |
+//! | backfill | A workload on reserved nodes or quota. It ends in time, or is preempted for the gang |
+//! | claim | An exact placement that is being freed for a gang |
 //! | frame, row | The latest capacity report of a cluster, and the index of a node in it |
 
-mod backfill;
 mod candidates;
+mod claims;
 mod consolidation;
 mod credit_grants;
 mod earliest_start;
+mod earmarks;
 mod elastic;
 pub(crate) mod estimates;
 mod evaluations;
 pub(crate) mod fleet_usage;
 mod models;
-pub(crate) mod order;
+mod order;
 mod preemption;
+mod prospects;
 mod request;
 mod reservations;
-mod restarts;
-mod victim_search;
+mod reserve;
+mod review;
+pub(crate) mod room;
+mod survey;
+mod turns;
+mod users;
 mod victims;
+mod waits;
 
 use std::cell::OnceCell;
-use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::collections::BTreeSet;
 
-use protocol::control::GroupPlacement;
-use protocol::ids::{ClusterName, PoolName, Uid, UnixMs};
-use protocol::pool::Amounts;
+use protocol::ids::{ClusterName, Uid, UnixMs};
 use protocol::sku::Sku;
 
 use crate::capacity::Capacity;
-use crate::commands::Preemption;
-use crate::placement::filters::Repulsion;
+use crate::commands::{Binding, Preemption};
 use crate::placement::placer::Placer;
 use crate::placement::plan_cache::PlanCache;
 use crate::quarantine::TenantQuarantines;
-use crate::quota::admission::Ledger;
-use crate::quota::reclaim::ReclaimRights;
+use crate::quota::division::binding_entitlements;
+use crate::quota::ledger::{Ledger, PoolAmounts};
 use crate::state::planner_memory::PlannerMemory;
-use crate::state::reasons::{Borrower, Decision, WaitCause, Waiting};
-use crate::state::{Attempt, QueueEntry, State, Workload};
+use crate::state::{QueueEntry, State};
+use claims::ActiveClaims;
+use earmarks::Earmarks;
 use evaluations::EvaluationCache;
-use order::{PoolQueues, QueuePosition};
-use preemption::BlockedGang;
-use request::{FailureKey, Unschedulable};
+use fleet_usage::{FleetUsage, fleet_usage};
+use request::ClassId;
 use reservations::ActiveReservations;
+use review::Review;
+use room::Rooms;
+use turns::PoolProgress;
+use users::Users;
 
 /// One pass over all queues.
 pub(crate) struct SchedulingPass<'a> {
     context: PlanContext<'a>,
+    /// The memory of the last plan.
     memory: &'a PlannerMemory,
+    /// The memory for the next one, as far as no other field has it.
+    next: PlannerMemory,
     placer: Placer<'a>,
     /// Whether any cluster has Arm nodes.
     has_arm: bool,
@@ -97,44 +91,35 @@ pub(crate) struct SchedulingPass<'a> {
     has_gpu_taints: bool,
     /// Whether any cluster reports its scheduling facts.
     has_facts: bool,
-    /// A number for each set of anti-affinities that has selected a workload.
-    repulsions: BTreeMap<BTreeSet<Repulsion>, usize>,
     quarantines: TenantQuarantines,
-    /// All resources that are divided among pools.
-    fleet: Amounts,
-    ledger: Ledger,
+    /// The clusters that count as the fleet.
+    usable: BTreeSet<ClusterName>,
+    ledger: Ledger<'a>,
     /// Demand of each pool at the start.
-    demands: BTreeMap<PoolName, Amounts>,
-    queues: PoolQueues<'a>,
-    /// The pool and position of the workload of the last step.
-    last: Option<(&'a PoolName, QueuePosition)>,
+    demands: PoolAmounts,
+    /// Classes that no usable cluster could hold, if pools are configured.
+    unplaceable: BTreeSet<ClassId>,
+    /// The pools that have a queue, by name.
+    pools: Vec<PoolProgress<'a>>,
+    users: Users<'a>,
+    rooms: Rooms<'a>,
     reservations: ActiveReservations<'a>,
+    claims: ActiveClaims<'a>,
+    earmarks: Earmarks<'a>,
+    review: Review<'a>,
     evaluations: EvaluationCache<'a>,
     /// The fleet's whole GPU models; computed on first use.
     models: OnceCell<Vec<Sku>>,
-    /// Why workloads can't be placed in this pass. Equivalent workloads fail for the same reason,
-    /// because capacity and quota shrink during a pass. If a reservation is released, the next plan
-    /// sees its nodes.
-    unschedulable: BTreeMap<FailureKey, Rc<Unschedulable>>,
-    /// Whether to skip workloads whose equivalence class already failed.
-    skips_failed_classes: bool,
-    /// Workloads that were placed. In `state` they are still queued.
+    /// The indices of clusters where a gang waits for capacity: elastic attempts do not grow there.
+    contended: BTreeSet<usize>,
+    /// The workload about which somebody asks. The pass ends if it is placed, and its search is never postponed.
+    focus: Option<&'a QueueEntry>,
+    max_bindings: usize,
+    /// The workloads of `bindings`. In the state they are still queued.
     placed: BTreeSet<Uid>,
-    /// Gangs for which other workloads may be preempted.
-    blocked: Vec<BlockedGang<'a>>,
-    /// Clusters where a gang waits for capacity that may become free: elastic attempts do not grow
-    /// there.
-    contended: BTreeSet<ClusterName>,
-    /// Preemptions of backfilled workloads for gangs that can start now.
-    backfill_preemptions: Vec<Preemption>,
-    /// Which pools may take capacity back from which; computed on first use.
-    rights: OnceCell<ReclaimRights>,
-    /// Pools that exceed their entitlements; computed on first use.
-    borrowers: OnceCell<Vec<Borrower>>,
+    bindings: Vec<Binding>,
+    preemptions: Vec<Preemption>,
 }
-
-/// A workload and its live attempt.
-type LiveWorkload<'a> = (&'a Workload, &'a Attempt);
 
 /// The state on which a plan is based, and the time at which it is made.
 #[derive(Clone, Copy)]
@@ -143,12 +128,12 @@ pub(crate) struct PlanContext<'a> {
     pub(crate) now: UnixMs,
 }
 
-/// The result of one step.
-pub(crate) enum StepOutcome<'a> {
-    /// The workload gets this placement.
-    Placed { workload: &'a Workload, cluster: ClusterName, placement: Vec<GroupPlacement>, decision: Decision },
-    /// The workload stays in the queue. [`SchedulingPass::waiting`] turns this into an explanation.
-    Waits(Rc<Unschedulable>),
+/// The results of a pass.
+pub(crate) struct PassOutcome {
+    pub(crate) bindings: Vec<Binding>,
+    pub(crate) preemptions: Vec<Preemption>,
+    pub(crate) memory: PlannerMemory,
+    pub(crate) cache: PlanCache,
 }
 
 impl<'a> SchedulingPass<'a> {
@@ -161,134 +146,81 @@ impl<'a> SchedulingPass<'a> {
     ) -> Self {
         let context = PlanContext { state, now: state.now.max(at) };
         let mut placer = Placer::new(state, capacity, cache);
-        let usage = fleet_usage::fleet_usage(context, &placer.targets);
-        let (fleet, demands) = (usage.fleet.clone(), usage.demands.clone());
-        let ledger = fleet_usage::ledger(context, usage);
-        let queues = PoolQueues::new(state, &ledger);
-        let reservations = ActiveReservations::restore(&mut placer, context, &ledger, &memory.reservations);
+        let mut rooms = Rooms::new(state);
+        let FleetUsage { usable, fleet, held, demands, unplaceable } =
+            fleet_usage(context, &mut placer.targets, &mut rooms);
+        let entitled = binding_entitlements(&state.pools, &fleet, &demands);
         let has_facts = placer.targets.values().any(|target| target.facts().is_some());
         let has_arm = placer.targets.values().any(|target| target.profiles().has_arm());
         let has_gpu_taints = placer.targets.values().any(|target| target.profiles().has_gpu_taints());
         Self {
             context,
             memory,
+            next: memory.successor(state.level, context.now),
             has_arm,
             has_gpu_taints,
             has_facts,
-            repulsions: BTreeMap::new(),
-            placer,
             quarantines: TenantQuarantines::of(state, capacity, context.now),
-            fleet,
-            ledger,
+            ledger: Ledger::new(state, &usable, fleet, entitled, held),
+            usable,
             demands,
-            queues,
-            last: None,
-            reservations,
+            unplaceable,
+            pools: PoolProgress::of_all(context, memory),
+            users: Users::new(context, memory),
+            rooms,
+            reservations: ActiveReservations::restore(&mut placer.targets, context, &memory.reservations),
+            claims: ActiveClaims::default(),
+            earmarks: Earmarks::restore(context, memory),
+            review: Review::new(context, &placer.targets, memory.local.sweep.clone()),
+            placer,
             evaluations: EvaluationCache::default(),
             models: OnceCell::new(),
-            unschedulable: BTreeMap::new(),
-            skips_failed_classes: false,
-            placed: BTreeSet::new(),
-            blocked: vec![],
             contended: BTreeSet::new(),
-            backfill_preemptions: vec![],
-            rights: OnceCell::new(),
-            borrowers: OnceCell::new(),
+            focus: None,
+            max_bindings: 0,
+            placed: BTreeSet::new(),
+            bindings: vec![],
+            preemptions: vec![],
         }
     }
 
-    /// Handles the next workload. Returns `None` at the end of all queues.
-    pub(crate) fn step(&mut self) -> Option<(&'a QueueEntry, StepOutcome<'a>)> {
-        if self.skips_failed_classes {
-            self.skip_failed_classes();
+    /// Decides what starts and what is preempted. It leaves the rest of the queues to the next plan after this many
+    /// bindings.
+    pub(crate) fn run(&mut self, max_bindings: usize) {
+        self.max_bindings = max_bindings;
+        self.restore_claims();
+        self.serve_entitled();
+        self.lend_idle_capacity();
+        if !self.is_cut_short() {
+            self.consolidate();
         }
-        let (entry, position) = self.queues.next()?;
-        self.last = Some((&entry.class.pool, position));
-        let outcome = self.schedule(entry);
-        if matches!(outcome, StepOutcome::Placed { .. }) {
-            self.placed.insert(entry.uid);
-            self.queues.reorder(&self.ledger);
-        }
-        Some((entry, outcome))
+        // Starting elsewhere makes a preemption needless, so these get only what nobody else wants.
+        self.start_claimants_elsewhere(true);
     }
 
-    /// Places a workload, or finds out why it has to wait.
-    fn schedule(&mut self, entry: &'a QueueEntry) -> StepOutcome<'a> {
-        if let Some(until) = entry.not_before.filter(|until| *until > self.context.now) {
-            return StepOutcome::Waits(Unschedulable::because(WaitCause::Backoff { until }));
-        }
-        if let Some(known) = self.known_failure_of_class(entry) {
-            return StepOutcome::Waits(known);
-        }
-        let request = match self.request(entry) {
-            Ok(request) => request,
-            Err(cause) => return StepOutcome::Waits(Unschedulable::because(cause)),
-        };
-        if let Some(known) = self.known_failure(&request) {
-            return StepOutcome::Waits(known);
-        }
-        let result = self.place(&request);
-        // A gang that was placed, or got no new reservation, gives up its earlier one. One that was not
-        // evaluated keeps it.
-        if result.as_ref().map_or_else(|reason| reason.reservation.is_none(), |_| true) {
-            self.reservations.release_of(&mut self.placer, request.workload.uid);
-        }
-        match result {
-            Ok(outcome) => outcome,
-            Err(reason) => {
-                self.remember_failure(&request, &reason);
-                StepOutcome::Waits(Rc::new(reason))
-            }
-        }
+    /// Returns true if the pass ends before the queues do.
+    pub(crate) fn is_cut_short(&self) -> bool {
+        self.bindings.len() >= self.max_bindings || self.focus.is_some_and(|entry| self.placed.contains(&entry.uid))
     }
 
-    /// Skips equivalent workloads from here on once one of them failed. That saves the time for
-    /// their explanations. It may skip a non-preemptible workload that could be backfilled because
-    /// it is shorter than the one that failed.
-    pub(crate) fn skip_equivalent_failures(&mut self) {
-        self.skips_failed_classes = true;
+    /// Asks for a plan at this time, even if nothing changes until then.
+    fn plan_again_at(&mut self, at: UnixMs) {
+        let at = at.max(UnixMs(self.context.now.0.saturating_add(1)));
+        let next = &mut self.next.local.next_plan;
+        *next = Some(next.map_or(at, |earlier| earlier.min(at)));
     }
 
-    /// Returns whether any cluster has joined.
-    pub(crate) fn has_clusters(&self) -> bool {
-        !self.placer.targets.is_empty()
-    }
-
-    /// Returns what the next plan can reuse.
-    pub(crate) fn into_cache(self) -> PlanCache {
-        self.placer.into_cache()
-    }
-
-    /// Returns the queue position of the workload of the last step.
-    pub(crate) fn position(&self) -> QueuePosition {
-        self.last.map_or_else(QueuePosition::default, |(_, position)| position)
-    }
-
-    /// Explains why the workload of the last step waits. It is separate from the step because most
-    /// workloads of a long queue are never explained.
-    pub(crate) fn waiting(&self, reason: &Unschedulable) -> Waiting {
-        let pool = self.last.map_or_else(|| crate::state::pools::DEFAULT.clone(), |(pool, _)| pool.clone());
-        let QueuePosition { position, of } = self.position();
-        let waits_for_capacity = matches!(reason.cause, WaitCause::NoRoom | WaitCause::BehindOthers { .. });
-        let lent = if waits_for_capacity { self.other_borrowers(&pool) } else { vec![] };
-        Waiting {
-            place: position,
-            of,
-            pool,
-            cause: reason.cause.clone(),
-            candidates: reason.candidates(),
-            lent,
-            reserved: reason.reservation.as_deref().cloned(),
-            rule: None,
+    pub(crate) fn finish(mut self) -> PassOutcome {
+        self.remember_blocked();
+        if let Some(at) = self.review.finish(self.context.now, !self.next.blocked_pools.is_empty()) {
+            self.plan_again_at(at);
         }
-    }
-
-    /// Returns the pools that exceed their entitlements, except `own`.
-    fn other_borrowers(&self, own: &PoolName) -> Vec<Borrower> {
-        if self.context.state.pools.is_unconfigured() {
-            return vec![];
-        }
-        let all = self.borrowers.get_or_init(|| preemption::borrowers(self));
-        all.iter().filter(|borrower| borrower.pool != *own).cloned().collect()
+        let mut memory = self.next;
+        memory.reservations = self.reservations.to_remember();
+        memory.claims = self.claims.to_remember();
+        memory.local.sweep = self.review.sweep;
+        memory.local.earmarks = self.earmarks.all;
+        memory.local.served_at = self.users.served_at;
+        PassOutcome { bindings: self.bindings, preemptions: self.preemptions, memory, cache: self.placer.into_cache() }
     }
 }

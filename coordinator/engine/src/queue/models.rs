@@ -2,7 +2,7 @@
 //! some. Clusters are evaluated for those alone. If a cluster has only others, the obstacle is the
 //! quota, not the cluster.
 
-use protocol::pool::Resource;
+use protocol::pool::{Amounts, Resource};
 use protocol::sku::Sku;
 use protocol::workload::GroupNeed;
 
@@ -11,9 +11,8 @@ use super::request::PlacementRequest;
 use crate::placement::clusters::TargetCluster;
 use crate::placement::evaluation::{Evaluation, InfeasibleCluster, ReservedNodes, evaluate};
 use crate::placement::obstacles::is_permanent;
-use crate::quota::admission::{AdmissionRequest, Ledger};
+use crate::quota::admission::AdmissionRequest;
 use crate::state::reasons::{Obstacle, Shortfall};
-use crate::state::usage::needs;
 
 /// A gang as its pool's quota allows it.
 pub(super) struct Allowed {
@@ -25,7 +24,7 @@ pub(super) struct Allowed {
 /// A model that a gang accepts and of which its pool may not hold enough now.
 pub(super) struct DeniedModel {
     sku: Sku,
-    shortfall: Shortfall,
+    pub(super) shortfall: Shortfall,
 }
 
 impl<'a> SchedulingPass<'a> {
@@ -35,12 +34,11 @@ impl<'a> SchedulingPass<'a> {
     /// The gang exceeds the quota whatever models it uses.
     pub(super) fn allowed_models(
         &self,
-        ledger: &Ledger,
         request: &PlacementRequest<'a>,
         admission: AdmissionRequest,
     ) -> Result<Allowed, Shortfall> {
         let (pool, gang) = (&request.class.pool, &*request.gang);
-        if let Some(shortfall) = ledger.shortfall(&self.context.state.pools, pool, &needs(gang), admission) {
+        if let Some(shortfall) = self.ledger.shortfall(pool, &request.needs, admission) {
             return Err(shortfall);
         }
         let (mut gang, mut denied) = (gang.to_vec(), vec![]);
@@ -50,7 +48,12 @@ impl<'a> SchedulingPass<'a> {
             let gpu_milli = group.each.times(u64::from(group.count)).gpu_milli;
             let (mut allowed, mut denied_to_group) = (vec![], vec![]);
             for sku in accepted {
-                match ledger.over_entitlement_to(pool, &Resource::Model(sku.clone()), gpu_milli, admission) {
+                let model = Resource::Model(sku.clone());
+                let shortfall = self.ledger.divided.contains(&model).then(|| {
+                    let more = Amounts([(model, gpu_milli)].into());
+                    self.ledger.over_limit(pool, &more).or_else(|| self.ledger.over_entitlement(pool, &more, admission))
+                });
+                match shortfall.flatten() {
                     None => allowed.push(sku.clone()),
                     Some(shortfall) => denied_to_group.push(DeniedModel { sku: sku.clone(), shortfall }),
                 }

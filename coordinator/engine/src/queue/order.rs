@@ -1,25 +1,27 @@
-//! The order in which queued workloads are handled: first the pool that uses the smallest part of
-//! its entitlement, and in it the first workload of its queue. The same pool is next until one of
-//! its workloads is placed, because only then does it use more of its entitlement.
+//! The order in which queued workloads are handled: first the pool that uses the smallest part of its entitlement,
+//! and in it the first workload of its queue. The same pool is next until one of its workloads gets capacity. In a
+//! fair-share pool each user has a lane, and the same applies to these.
+//!
+//! Only the first workload of each equivalence class has a turn, until the caller asks for the next one. So a round
+//! costs nothing for the rest of a class that does not fit.
 
-use std::collections::BTreeSet;
-use std::ops::Bound::{Excluded, Unbounded};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
-use imbl::ordmap::RangedIter;
-use imbl::shared_ptr::DefaultSharedPtr;
 use protocol::ids::PoolName;
 
-use crate::quota::admission::Ledger;
+use super::users::{Standing, Users};
+use crate::quota::ledger::Ledger;
 use crate::quota::ratio::Ratio;
-use crate::state::{QueueEntry, QueueKey, State};
+use crate::state::{EquivalenceClass, PoolClasses, QueueKey, State, Tenant};
 
-/// The position of a workload in its pool's queue.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct QueuePosition {
-    /// From 1.
-    pub(crate) position: u64,
-    /// The length of the queue.
-    pub(crate) of: u64,
+/// A workload whose turn it is.
+#[derive(Clone, Copy)]
+pub(super) struct Queued<'a> {
+    /// The index of its pool among those with a queue.
+    pub(super) pool: usize,
+    pub(super) position: QueueKey,
+    pub(super) class: &'a EquivalenceClass,
 }
 
 /// The rank of a pool among those with queued workloads. The lowest is next.
@@ -32,103 +34,124 @@ pub(super) struct Turn {
 }
 
 impl Turn {
-    /// Returns the turn of a pool at the start of a plan.
-    pub(super) fn new(ledger: &Ledger, pool: &PoolName, first: Option<&QueueKey>) -> Self {
-        Self { ratio: ledger.ratio(pool), first: first.map_or(u64::MAX, QueueKey::order) }
-    }
-
-    /// Returns the turn of the pool after one of its workloads was placed.
-    pub(super) fn after_placement(self, ledger: &Ledger, pool: &PoolName) -> Self {
-        Self { ratio: ledger.ratio(pool), ..self }
+    pub(super) fn of(state: &State, ledger: &Ledger<'_>, pool: &PoolName) -> Self {
+        let first = state.usage(pool).and_then(|usage| usage.queue.get_min());
+        Self { ratio: ledger.ratio(pool), first: first.map_or(u64::MAX, |(key, _)| key.order()) }
     }
 }
 
-/// One pool's queue, from its next workload on.
+/// The workloads of a pool, or of one of its users, that have yet to get their turn.
+#[derive(Default)]
+struct Lane<'a> {
+    standing: Standing,
+    /// The first workloads of classes, the next one last.
+    heads: Vec<(QueueKey, &'a EquivalenceClass)>,
+    /// Further workloads of classes.
+    followers: BTreeMap<QueueKey, &'a EquivalenceClass>,
+}
+
+/// The rank of a lane in its pool. The lowest is next.
+type LaneRank = (Reverse<i32>, Standing, QueueKey);
+
+impl<'a> Lane<'a> {
+    fn peek(&self) -> Option<(QueueKey, &'a EquivalenceClass)> {
+        let follower = self.followers.first_key_value().map(|(key, class)| (*key, *class));
+        self.heads.last().copied().into_iter().chain(follower).min_by_key(|(key, _)| *key)
+    }
+
+    fn pop(&mut self) -> Option<(QueueKey, &'a EquivalenceClass)> {
+        let (next, _) = self.peek()?;
+        self.heads.pop_if(|(key, _)| *key == next).or_else(|| self.followers.pop_first())
+    }
+
+    fn rank(&self) -> Option<LaneRank> {
+        self.peek().map(|(key, class)| (Reverse(class.priority), self.standing, key))
+    }
+}
+
 struct PoolQueue<'a> {
-    pool: &'a PoolName,
-    turn: Turn,
-    next: Option<(&'a QueueKey, &'a QueueEntry)>,
-    behind: RangedIter<'a, QueueKey, QueueEntry, DefaultSharedPtr>,
-    position: QueuePosition,
+    classes: &'a PoolClasses,
+    /// The lane of the last workload.
+    current: Lane<'a>,
+    others: BTreeMap<LaneRank, Lane<'a>>,
 }
 
-/// The queues of all pools.
-pub(crate) struct PoolQueues<'a> {
-    state: &'a State,
+impl<'a> PoolQueue<'a> {
+    fn new(pool: &PoolName, classes: &'a PoolClasses, users: &Users<'_>) -> Self {
+        let heads = classes.heads.iter().rev().map(|(key, class)| (*key, &**class));
+        if !users.share(pool) {
+            return Self {
+                classes,
+                current: Lane { heads: heads.collect(), ..Lane::default() },
+                others: BTreeMap::new(),
+            };
+        }
+        let mut lanes: BTreeMap<&Tenant, Lane<'a>> = BTreeMap::new();
+        for (key, class) in heads {
+            let new = || Lane { standing: users.standing(pool, &class.tenant), ..Lane::default() };
+            lanes.entry(&class.tenant).or_insert_with(new).heads.push((key, class));
+        }
+        let others = lanes.into_values().filter_map(|lane| Some((lane.rank()?, lane))).collect();
+        Self { classes, current: Lane::default(), others }
+    }
+
+    fn next(&mut self) -> Option<(QueueKey, &'a EquivalenceClass)> {
+        if let Some(other) = self.others.first_entry()
+            && self.current.rank().is_none_or(|own| *other.key() < own)
+        {
+            let lane = std::mem::replace(&mut self.current, other.remove());
+            self.others.extend(lane.rank().map(|rank| (rank, lane)));
+        }
+        self.current.pop()
+    }
+}
+
+/// The queues of all pools during one round.
+pub(super) struct PoolQueues<'a> {
     /// In the order of the pools' names.
-    queues: Vec<PoolQueue<'a>>,
-    /// The queues that are not at their end, each with its index.
+    queues: Vec<Option<PoolQueue<'a>>>,
+    /// The queues that are not at their end, each with its index. The first is that of the last workload.
     order: BTreeSet<(Turn, usize)>,
-    /// The queue of the last workload.
-    current: Option<usize>,
 }
 
 impl<'a> PoolQueues<'a> {
-    pub(crate) fn new(state: &'a State, ledger: &Ledger) -> Self {
-        let waiting = state.indices.usage.iter().filter(|(_, usage)| !usage.queue.is_empty());
-        let queues = waiting.map(|(pool, usage)| {
-            let mut behind = usage.queue.range::<_, QueueKey>(..);
-            let position = QueuePosition { position: 0, of: usage.queue.len() as u64 };
-            let next = behind.next();
-            PoolQueue { pool, turn: Turn::new(ledger, pool, next.map(|(key, _)| key)), next, behind, position }
-        });
-        let mut all = Self { state, queues: queues.collect(), order: BTreeSet::new(), current: None };
-        (0..all.queues.len()).for_each(|index| all.insert(index));
+    /// Begins a round for the pools whose index `takes_part` accepts.
+    pub(super) fn new(
+        state: &'a State,
+        ledger: &Ledger<'_>,
+        users: &Users<'_>,
+        takes_part: impl Fn(usize) -> bool,
+    ) -> Self {
+        let mut all = Self { queues: vec![], order: BTreeSet::new() };
+        for (index, (pool, classes)) in state.indices.equivalence_classes.by_pool().enumerate() {
+            let queue = takes_part(index).then(|| PoolQueue::new(pool, classes, users));
+            all.order.extend(queue.as_ref().map(|_| (Turn::of(state, ledger, pool), index)));
+            all.queues.push(queue);
+        }
         all
     }
 
-    /// Puts a queue into the order, unless it is at its end.
-    fn insert(&mut self, index: usize) {
-        let PoolQueue { turn, next, .. } = &self.queues[index];
-        if next.is_some() {
-            self.order.insert((*turn, index));
+    pub(super) fn next(&mut self) -> Option<Queued<'a>> {
+        loop {
+            let (_, pool) = *self.order.first()?;
+            if let Some((position, class)) = self.queues[pool].as_mut().and_then(PoolQueue::next) {
+                return Some(Queued { pool, position, class });
+            }
+            self.order.pop_first();
         }
     }
 
-    /// Returns the next workload with its position in its pool's queue.
-    pub(crate) fn next(&mut self) -> Option<(&'a QueueEntry, QueuePosition)> {
-        let (.., index) = self.order.pop_first()?;
-        self.current = Some(index);
-        let queue = &mut self.queues[index];
-        let (_, entry) = queue.next?;
-        queue.position.position += 1;
-        queue.next = queue.behind.next();
-        let position = queue.position;
-        self.insert(index);
-        Some((entry, position))
-    }
-
-    /// Updates the order after the last workload was placed: its pool uses more of its entitlement
-    /// now.
-    pub(crate) fn reorder(&mut self, ledger: &Ledger) {
-        let Some(index) = self.current else { return };
-        let PoolQueue { pool, turn, .. } = &mut self.queues[index];
-        self.order.remove(&(*turn, index));
-        *turn = turn.after_placement(ledger, pool);
-        self.insert(index);
-    }
-
-    /// Moves the queue of the last workload on to the key that `find` returns for its pool and its
-    /// next key. `None` ends the queue. Positions are not counted any more after this.
-    pub(crate) fn skip_to(&mut self, find: impl FnOnce(&'a PoolName, QueueKey) -> Option<QueueKey>) {
-        let Some(index) = self.current else { return };
-        let queue = &mut self.queues[index];
-        let Some((next, _)) = queue.next else { return };
-        let key = find(queue.pool, *next);
-        if key == Some(*next) {
-            return;
+    /// Gives a turn to the workload that follows the last one in its class. The last one may have got capacity, so its
+    /// pool and its user are ranked again.
+    pub(super) fn continue_class(&mut self, last: Queued<'a>, ledger: &Ledger<'_>, users: &Users<'_>) {
+        let Queued { pool, position, class } = last;
+        let Some(queue) = &mut self.queues[pool] else { return };
+        queue.current.followers.extend(queue.classes.after(class, position).map(|key| (key, class)));
+        if !queue.others.is_empty() {
+            queue.current.standing = users.standing(&class.pool, &class.tenant);
         }
-        let entries = self.state.indices.usage.get(queue.pool).map(|usage| &usage.queue);
-        let found = entries.zip(key).and_then(|(entries, key)| Some((entries, entries.get_key_value(&key)?)));
-        match found {
-            Some((entries, entry)) => {
-                queue.next = Some(entry);
-                queue.behind = entries.range((Excluded(*entry.0), Unbounded));
-            }
-            None => {
-                queue.next = None;
-                self.order.remove(&(queue.turn, index));
-            }
+        if let Some((turn, pool)) = self.order.pop_first() {
+            self.order.insert((Turn { ratio: ledger.ratio(&class.pool), ..turn }, pool));
         }
     }
 }

@@ -1,264 +1,326 @@
-//! Preemption after the pass, for gangs that are blocked by running workloads.
+//! Makes room for a blocked gang: it gets a claim where attempts are ending anyway, or else where its victims lose
+//! least. Each gang has its own search, on what the gangs before it have left.
 //!
-//! A gang within its pool's entitlement takes capacity back from pools that have exceeded theirs
-//! for a while. In pools that allow it, a workload also preempts others of its own pool that rank
-//! lower. Only workloads whose end lets the gang start are preempted, in the cluster where the
-//! least work is lost (`victims`): members of elastic workloads beyond their minimum first, whole
-//! attempts if those do not suffice.
+//! | Victims | When |
+//! |---|---|
+//! | workloads that have bypassed it, extra members in its pool, and claims of lower priorities there | at once |
+//! | other workloads of its pool, if that allows it | after the reclaim delay |
+//! | workloads of pools that exceed their entitlement, or whose cpu or memory strands its GPUs | after the reclaim delay |
 //!
-//! A plan reclaims capacity for one gang, and the next plan sees what that leaves. Only preemptions
-//! of backfilled workloads (`backfill`) can serve several gangs in one plan. The freed nodes are
-//! reserved for the gang. Otherwise its victims, which are first in their queues again, would take
-//! them back.
+//! After the delay it may also take nodes that are reserved for others, if there is no other way.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use protocol::ids::{ClusterName, PoolName, UnixMs};
-use protocol::pool::{PoolSpec, Resource};
-use protocol::workload::{GroupNeed, Preemptible};
+use itertools::Itertools;
+use protocol::ids::{Uid, UnixMs};
+use protocol::placement::add;
+use protocol::pool::Amounts;
+use protocol::workload::GroupNeed;
 
-use super::SchedulingPass;
-use super::fleet_usage::is_usable;
-use super::reservations::reservation_for_now;
-use super::victims::{Loss, VictimCandidate, VictimQuery, VictimSet, Victims, fits_after_pending_ends};
-use crate::commands::{Preemption, Shrink, Victim};
-use crate::lifecycle::LifecycleEvent;
-use crate::placement::clusters::TargetCluster;
-use crate::quota::reclaim::{Preemptor, ReclaimRights};
-use crate::state::Workload;
-use crate::state::planner_memory::{PlannerMemory, Reservation};
-use crate::state::reasons::Borrower;
-
-/// The most gangs of a plan for which workloads may be preempted.
-pub(super) const MAX_BLOCKED: usize = 32;
-
-/// A gang that could start if other workloads were preempted.
-pub(super) struct BlockedGang<'a> {
-    pub(super) workload: &'a Workload,
-    /// Its needs, with the models that its pool's quota allows.
-    pub(super) gang: Vec<GroupNeed>,
-    /// Where it could run.
-    pub(super) clusters: Vec<ClusterName>,
-    pub(super) scope: VictimScope,
-}
-
-/// Whose workloads may be preempted for a gang.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum VictimScope {
-    /// Workloads of its own pool: the gang lacks quota.
-    OwnPool,
-    /// Workloads of every pool: the gang lacks capacity.
-    AllPools,
-}
-
-/// The attempts and members that have to end for a gang.
-pub(super) struct Freed {
-    pub(super) victims: Vec<Victim>,
-    /// Attempts that give up members and go on.
-    pub(super) shrinks: Vec<Shrink>,
-}
-
-/// Possible victims, by cluster.
-pub(super) type VictimsByCluster<'a> = BTreeMap<ClusterName, Victims<'a>>;
+use super::candidates::would_hold;
+use super::order::Queued;
+use super::request::PlacementRequest;
+use super::reservations::ReservationAccess;
+use super::room::View;
+use super::turns::Next;
+use super::victims::{Failure, Kind, Pick, Query, Scope, VictimSet};
+use super::{PlanContext, SchedulingPass};
+use crate::commands::{PlannedEntitlements, Preemption, Shrink, Victim};
+use crate::level::Level;
+use crate::placement::clusters::{ModelOrder, TargetCluster};
+use crate::placement::evaluation::placements;
+use crate::placement::price::affordable_gangs;
+use crate::placement::zones::{in_zone, needs_one_zone};
+use crate::quota::ledger::NOTHING;
+use crate::quota::reclaim::Rights;
+use crate::state::planner_memory::{Claim, Earmark};
+use crate::state::{Workload, main_group};
 
 impl<'a> SchedulingPass<'a> {
-    /// Returns the preemptions of this plan and what the planner remembers. `has_handled_all` tells
-    /// whether the pass reached the end of all queues.
-    pub(crate) fn preempt(
+    /// Gets a claim for a gang, or an earmark if its victims are too young. `is_within` tells whether it fits its
+    /// pool's entitlement.
+    pub(super) fn make_room(&mut self, queued: Queued<'a>, request: &PlacementRequest<'a>, is_within: bool) -> Next {
+        let uid = request.workload.uid;
+        // The gang ahead could not take its quota back.
+        if !request.admission.may_backfill()
+            && self.ledger.bypassed(&request.class.pool, &request.needs, request.admission).is_some()
+        {
+            return Next::OtherClass;
+        }
+        let ripe_at = self.reclaims_from(queued.pool, request.entry);
+        let is_ripe = ripe_at <= self.context.now;
+        if !is_ripe && self.has_backfills(request) {
+            self.plan_again_at(ripe_at);
+        }
+        let is_worthwhile = self.has_backfills_under_review(request) || self.may_get_claim(queued, is_within);
+        if is_worthwhile && self.has_search(request.entry) {
+            self.review.victim_work += 10;
+            // Nothing is preempted for a gang that can start in the next round.
+            if self.may_fit_now(queued, false) && self.find_place(request, request.admission.borrowing()).is_ok() {
+                self.pools[queued.pool].wants_more = true;
+                return Next::OtherClass;
+            }
+            let found = self.find_room(queued, request, is_within, is_ripe);
+            if let Some(set) = found.as_ref().filter(|set| set.protected_until().is_none()) {
+                self.pools[queued.pool].preempts |= !set.victims.is_empty();
+                self.claim(request, set, false);
+                return Next::SameClass;
+            }
+            self.review.sweep.searched.insert(uid);
+            self.earmark(request.workload, found);
+        }
+        let Some(until) = self.earmarks.all.get(&uid).map(|earmark| earmark.until) else {
+            // The rest of its class has waited longer than a gang that was preempted.
+            return if request.entry.is_retry && !is_ripe { Next::SameClass } else { Next::OtherClass };
+        };
+        if until > self.context.now {
+            self.plan_again_at(until);
+        }
+        // Its class goes on until the earmarks fill the pool's entitlement.
+        let earmarked = &mut self.pools[queued.pool].earmarked;
+        earmarked.add_all(&request.needs);
+        let mut with_next = earmarked.clone();
+        with_next.add_all(&request.needs);
+        let is_owed = !is_within || self.ledger.is_entitled_to(&request.class.pool, &with_next, &NOTHING);
+        if is_owed { Next::SameClass } else { Next::OtherClass }
+    }
+
+    /// Searches in ever wider scopes, until one has victims that can be preempted now.
+    fn find_room(
         &mut self,
-        before: &PlannerMemory,
-        has_handled_all: bool,
-    ) -> (Vec<Preemption>, PlannerMemory) {
+        queued: Queued<'a>,
+        request: &PlacementRequest<'a>,
+        is_within: bool,
+        is_ripe: bool,
+    ) -> Option<VictimSet<'a>> {
+        let own_nodes = self.reservations.id_of(&request.class.pool);
+        let may_backfill = request.admission.may_backfill();
+        let anywhere = match may_backfill || request.access.allows_node(Some(own_nodes)) {
+            true => ReservationAccess::All,
+            false => ReservationAccess::AllBut(own_nodes),
+        };
+        let overrides = is_ripe && self.reservations.deny_any(&request.access);
+        let backfills = self.has_backfills(request) && self.is_owed(request);
+        let scope =
+            Scope { backfills, own_pool: is_ripe, other_pools: is_ripe && !self.context.state.pools.is_unconfigured() };
+        // A gang beyond the entitlement first tries to replace work of its own pool.
+        let replacing = (!is_within && scope.other_pools).then_some(Scope { other_pools: false, ..scope });
+        let mut searches = vec![];
+        if is_within {
+            searches.push((None, if overrides && may_backfill { &anywhere } else { &request.access }));
+        }
+        for scope in replacing.into_iter().chain([scope]) {
+            searches.push((Some(scope), &request.access));
+            searches.extend(overrides.then_some((Some(scope), &anywhere)));
+        }
+        let room = self.rooms.of((queued.class, queued.position), &mut self.placer.targets, View::Healthy, 0);
+        let clusters: Vec<usize> =
+            room.clusters(queued.class).dedup().filter(|cluster| self.review.covers(*cluster)).collect();
+        let mut best: Option<VictimSet<'a>> = None;
+        for (scope, access) in searches {
+            if !is_within && scope.is_some_and(|scope| scope.other_pools && !self.could_be_entitled(request, scope)) {
+                break;
+            }
+            let mut found = self.cheapest_victims(request, &clusters, scope, access, false);
+            if scope.is_some() && matches!(found, Err(Failure::Quota)) && self.survey_fleet() {
+                found = self.cheapest_victims(request, &clusters, scope, access, false);
+            }
+            best = best.into_iter().chain(found.ok()).min_by_key(VictimSet::protected_until);
+            if best.as_ref().is_some_and(|set| set.protected_until().is_none()) {
+                break;
+            }
+        }
+        best
+    }
+
+    /// Returns false if a gang would exceed its pool's entitlement whichever of the pool's workloads gave way.
+    fn could_be_entitled(&self, request: &PlacementRequest<'a>, scope: Scope) -> bool {
+        let PlanContext { state, now } = self.context;
+        let rights = Rights::new(state, &self.ledger, request.workload, false, now);
+        let mut released = Amounts::default();
+        self.review
+            .surveys
+            .values()
+            .for_each(|survey| released.add_all(&scope.own_resources(&survey.candidates, &rights)));
+        scope.backfills || self.ledger.is_entitled_to(&request.class.pool, &request.needs, &released)
+    }
+
+    /// Returns the victims that lose least in any of these surveyed clusters.
+    pub(super) fn cheapest_victims(
+        &mut self,
+        request: &PlacementRequest<'a>,
+        clusters: &[usize],
+        scope: Option<Scope>,
+        access: &ReservationAccess,
+        moves: bool,
+    ) -> Result<VictimSet<'a>, Failure> {
+        let PlanContext { state, now } = self.context;
+        let rights = &Rights::new(state, &self.ledger, request.workload, moves, now);
+        let mut failure = Failure::Capacity;
+        let mut sets = vec![];
+        for &cluster in clusters {
+            let target = self.placer.targets.at(cluster);
+            for gang in request.permits(target).then(|| forms(target, request)).iter().flatten() {
+                let query = Query { rights, scope, gang, access, target, cluster };
+                match query.run(&mut self.review.surveys, &mut self.review.victim_work) {
+                    Ok(set) => sets.push(set),
+                    Err(Failure::Quota) => failure = Failure::Quota,
+                    Err(Failure::Capacity) => {}
+                }
+            }
+        }
+        let is_guaranteed = |set: &VictimSet<'_>| {
+            let held = || would_hold(self.placer.targets.at(set.cluster), &request.gang, &set.assignments);
+            request.admission.may_backfill()
+                || self.ledger.over_reservation(&request.class.pool, &held(), request.admission).is_none()
+        };
+        sets.into_iter().filter(is_guaranteed).min_by_key(|set| (set.loss(), self.last_end(set))).ok_or(failure)
+    }
+
+    /// Returns the last pending end on the nodes that a gang gets, and its workload.
+    fn last_end(&self, set: &VictimSet<'_>) -> Option<(UnixMs, Uid)> {
+        let survey = self.review.surveys.get(&set.cluster)?;
+        set.assignments
+            .iter()
+            .flat_map(|assignment| assignment.nodes.keys())
+            .filter_map(|row| survey.last_end(*row))
+            .max()
+    }
+
+    /// Preempts victims, and gives their gang its claim. `moves` is true for a consolidation.
+    pub(super) fn claim(&mut self, request: &PlacementRequest<'a>, set: &VictimSet<'a>, moves: bool) {
+        let now = self.context.now;
+        let gang = request.workload;
+        let mut last = self.last_end(set);
+        let mut unconfirmed = vec![];
+        let mut has_victims = false;
+        for pick in &set.victims {
+            let victim = pick.workload;
+            let end = victim
+                .live_attempt()
+                .map(|attempt| UnixMs(now.0.saturating_add(victim.grace_period_of(attempt, &pick.members).0)));
+            if let Some(survey) = self.review.surveys.get_mut(&pick.cluster) {
+                survey.candidates.take(pick);
+                survey.vacate(self.placer.targets.at(pick.cluster), victim, &*pick.members, end);
+            }
+            last = last.max(end.map(|end| (end, victim.uid)));
+            has_victims |= self.claims.of(victim.uid).is_none_or(|claim| claim.stored.has_victims);
+            match victim.live_attempt() {
+                Some(attempt) => {
+                    self.ledger.preempt(&victim.pool, &pick.held);
+                    unconfirmed.push((victim.uid, attempt.sized_by()));
+                }
+                None => self.drop_claim(victim.uid),
+            }
+        }
+        unconfirmed.dedup();
+        if unconfirmed.is_empty() {
+            // No command causes another plan, and the capacity may be free already.
+            self.plan_again_at(now);
+        } else {
+            self.preemptions.push(self.preemption(gang, &set.victims, moves));
+        }
+        let target = self.placer.targets.at(set.cluster);
+        let claim = Claim {
+            uid: gang.uid,
+            attempt: gang.next_attempt(),
+            cluster: target.cluster.info.name.clone(),
+            placement: placements(target, &request.gang, &set.assignments),
+            bypassed: self.bypassed(
+                request,
+                target,
+                &set.assignments,
+                &would_hold(target, &request.gang, &set.assignments),
+            ),
+            until: last.map_or(now, |(end, _)| end),
+            last: last.map(|(_, uid)| uid),
+            has_victims,
+            unconfirmed,
+            doubted_since: None,
+        };
+        self.stop_waiting(request);
+        self.add_claim(gang, set.cluster, claim);
+    }
+
+    /// Replaces a gang's earmark by the result of a search, unless it has an earlier one in a cluster that was left out.
+    fn earmark(&mut self, gang: &'a Workload, found: Option<VictimSet<'a>>) {
+        let until = found.as_ref().and_then(VictimSet::protected_until);
+        let is_better = |earlier: &Arc<Earmark>| {
+            let is_left_out =
+                self.placer.targets.index_of(&earlier.cluster).is_some_and(|cluster| !self.review.covers(cluster));
+            is_left_out && until.is_none_or(|until| earlier.until <= until)
+        };
+        if self.earmarks.all.get(&gang.uid).is_some_and(is_better) {
+            return;
+        }
+        self.earmarks.all.remove(&gang.uid);
+        let Some((set, until)) = found.zip(until) else { return };
+        for pick in set.victims.iter().filter(|pick| pick.protected_until().is_some()) {
+            if let Some(survey) = self.review.surveys.get_mut(&pick.cluster) {
+                survey.candidates.skip(pick);
+            }
+        }
+        let target = self.placer.targets.at(set.cluster);
+        let rows = set.assignments.iter().flat_map(|assignment| assignment.nodes.keys());
+        let nodes = rows.filter_map(|row| Some(target.node(*row)?.name.clone())).collect();
+        self.earmarks.insert(gang, Arc::new(Earmark { cluster: target.cluster.info.name.clone(), nodes, until }));
+    }
+
+    /// Makes the command that preempts workloads for a gang. The picks of one workload are adjacent.
+    fn preemption(&self, by: &Workload, picks: &[Pick<'_>], moves: bool) -> Preemption {
         let state = self.context.state;
-        let mut blocked: Vec<BlockedGang<'a>> = std::mem::take(&mut self.blocked);
-        let mut memory = self.remember(before, &blocked);
-        blocked.retain(|gang| !self.reservations.awaits_frame(gang.workload));
-        let for_backfills = std::mem::take(&mut self.backfill_preemptions);
-        let may_reclaim = !state.pools.is_unconfigured() || !state.indices.elastic.is_empty();
-        if !may_reclaim && blocked.is_empty() {
-            return (for_backfills, memory);
-        }
-        let rights = self.rights.take().unwrap_or_else(|| self.new_rights());
-        if may_reclaim {
-            memory.over_entitlement = self.over_entitlement(before, &rights);
-        }
-        // The next plan sees the capacity that backfills leave. It may be enough for the others.
-        if !for_backfills.is_empty() {
-            return (for_backfills, memory);
-        }
-        let mut victims = VictimsByCluster::new();
-        let reclaim = match may_reclaim {
-            true => self.reclaim(&blocked, &rights, &mut victims, &mut memory),
-            false => None,
-        };
-        let preemption = match reclaim {
-            None if has_handled_all => {
-                self.consolidate(&blocked, &rights.for_consolidation(), &mut victims, &mut memory)
-            }
-            reclaim => reclaim,
-        };
-        (preemption.into_iter().collect(), memory)
-    }
-
-    /// Returns the preemption for the first blocked gang that has a right to capacity of others.
-    fn reclaim(
-        &mut self,
-        blocked: &[BlockedGang<'a>],
-        rights: &ReclaimRights,
-        victims: &mut VictimsByCluster<'a>,
-        memory: &mut PlannerMemory,
-    ) -> Option<Preemption> {
-        let (state, now, reclaim_after) = (self.context.state, self.context.now, memory.reclaim_after_ms);
-        let has_lasted = |since: &UnixMs| since.0.saturating_add(reclaim_after) <= now.0;
-        let over = memory.over_entitlement.iter().filter(|(_, since)| has_lasted(since));
-        let over: BTreeSet<PoolName> = over.map(|((pool, _), _)| pool.clone()).collect();
-        let has_elastic = !state.indices.elastic.is_empty();
-        let mut served = BTreeSet::new();
-        for gang in blocked {
-            let pool = &gang.workload.pool;
-            let within_pool = state.pools.spec(pool).is_some_and(PoolSpec::gives_way_within)
-                && memory.blocked_since(gang.workload.uid).is_some_and(|since| has_lasted(&since));
-            if over.is_empty() && !within_pool && !has_elastic {
-                continue;
-            }
-            if victims.is_empty() {
-                *victims = self.victims();
-            }
-            let is_allowed = |candidate: &VictimCandidate<'_>| {
-                let of = &candidate.workload().pool;
-                let by_pool = of == pool && (within_pool || !candidate.is_whole());
-                by_pool || (gang.scope == VictimScope::AllPools && over.contains(of))
-            };
-            if let Some((freed, reservation)) = self.free_nodes(gang, rights, &is_allowed, victims, &mut served) {
-                memory.reservations.insert(gang.workload.uid, reservation);
-                return Some(self.preemption(gang.workload, freed, false));
+        let mut victims = vec![];
+        let mut shrinks = vec![];
+        for picks in picks.chunk_by(|one, other| one.workload.uid == other.workload.uid) {
+            let workload = picks[0].workload;
+            let Some(attempt) = workload.live_attempt().map(|attempt| attempt.number) else { continue };
+            if picks.iter().any(|pick| pick.kind() == Kind::Attempt) {
+                victims.push(Victim { key: workload.key.clone(), uid: workload.uid, attempt });
+            } else {
+                let mut members = vec![];
+                picks.iter().for_each(|pick| add(&mut members, &pick.members));
+                shrinks.push(Shrink { key: workload.key.clone(), uid: workload.uid, attempt, members });
             }
         }
-        None
-    }
-
-    /// Returns what may be preempted in clusters whose capacity is fresh.
-    fn victims(&self) -> VictimsByCluster<'a> {
-        let is_fresh = |target: &TargetCluster<'_>| target.frame.is_some_and(|frame| frame.fresh);
-        let targets = self.placer.targets.iter().filter(|(_, target)| is_usable(target) && is_fresh(target));
-        targets.map(|(name, target)| (name.clone(), Victims::of(target, self.context))).collect()
-    }
-
-    /// Makes the command that preempts workloads for another one. `moves` is true for a
-    /// consolidation.
-    pub(super) fn preemption(&self, by: &Workload, freed: Freed, moves: bool) -> Preemption {
-        let Freed { victims, shrinks } = freed;
-        let (term, fleet, clusters) = (self.context.state.term, self.fleet.clone(), self.usable_clusters());
-        Preemption { term, by: by.key.clone(), by_uid: by.uid, victims, shrinks, moves, fleet, clusters }
-    }
-
-    fn usable_clusters(&self) -> BTreeSet<ClusterName> {
-        let usable = self.placer.targets.values().filter(|target| is_usable(target));
-        usable.map(|target| target.cluster.info.name.clone()).collect()
-    }
-
-    /// Returns which pools may take capacity back from which, before this plan's bindings.
-    fn new_rights(&self) -> ReclaimRights {
-        ReclaimRights::new(self.context.state, self.fleet.clone(), &self.usable_clusters())
-    }
-
-    /// Returns what the next plan should know, apart from pools over their entitlement.
-    fn remember(&self, before: &PlannerMemory, blocked: &[BlockedGang<'a>]) -> PlannerMemory {
-        let pools = &self.context.state.pools;
-        let preempts_within = |w: &Workload| pools.spec(&w.pool).is_some_and(PoolSpec::gives_way_within);
-        let may_preempt = |g: &&BlockedGang<'_>| g.scope == VictimScope::AllPools || preempts_within(g.workload);
-        let blocked = blocked.iter().filter(may_preempt).map(|gang| {
-            let uid = gang.workload.uid;
-            (uid, before.blocked_since(uid).unwrap_or(self.context.now))
+        let entitlements = (state.level >= Level(7)).then(|| {
+            let pools: BTreeSet<_> = picks.iter().map(|pick| &pick.workload.pool).chain([&by.pool]).collect();
+            let by_pool = pools.into_iter().map(|pool| (pool.clone(), self.ledger.entitled(pool).clone())).collect();
+            PlannedEntitlements { version: state.pools.version, by_pool }
         });
-        PlannerMemory {
-            at: self.context.now,
-            blocked: blocked.collect(),
-            consolidated_at: before.consolidated_at,
-            consolidation_from: before.consolidation_from.clone(),
-            reservations: self.reservations.to_remember(),
-            ..PlannerMemory::new(before.reclaim_after_ms)
+        Preemption {
+            term: state.term,
+            by: by.key.clone(),
+            by_uid: by.uid,
+            victims,
+            shrinks,
+            moves,
+            fleet: self.ledger.fleet.clone(),
+            clusters: self.usable.clone(),
+            entitlements,
         }
-    }
-
-    /// Returns since when pools have exceeded their entitlements.
-    fn over_entitlement(
-        &self,
-        before: &PlannerMemory,
-        rights: &ReclaimRights,
-    ) -> BTreeMap<(PoolName, Resource), UnixMs> {
-        let over = rights.all_excesses().map(|(pool, resource)| {
-            let key = (pool.clone(), resource.clone());
-            let since = before.over_entitlement.get(&key).copied().unwrap_or(self.context.now);
-            (key, since)
-        });
-        over.collect()
-    }
-
-    /// Returns what has to end so that a gang can start, and the nodes to reserve for it. Returns
-    /// `None` if nothing lets it start, or if attempts that are ending already do. `served` are
-    /// clusters in which other gangs get capacity.
-    fn free_nodes(
-        &mut self,
-        gang: &BlockedGang<'a>,
-        rights: &ReclaimRights,
-        is_allowed: &dyn Fn(&VictimCandidate<'_>) -> bool,
-        victims: &VictimsByCluster<'a>,
-        served: &mut BTreeSet<ClusterName>,
-    ) -> Option<(Freed, Reservation)> {
-        let (state, now) = (self.context.state, self.context.now);
-        let access = self.reservations.access(gang.workload.uid, None);
-        let preemptor = Preemptor::of(gang.workload);
-        let has_quota = rights.hold_gang(state, &preemptor);
-        let mut candidates: Vec<(&ClusterName, &Victims<'a>, Vec<&VictimCandidate<'a>>)> = vec![];
-        for name in gang.clusters.iter().filter(|name| !served.contains(*name)) {
-            let Some((target, there)) = self.placer.targets.get_mut(name).zip(victims.get(name)) else { continue };
-            if has_quota && fits_after_pending_ends(target, gang, &access, &there.ending) {
-                served.insert(name.clone());
-                return None;
-            }
-            let is_rightful = |candidate: &&VictimCandidate<'a>| {
-                is_allowed(candidate) && candidate.preemption_reason(rights, state, &preemptor).is_some()
-            };
-            let found: Vec<&VictimCandidate<'a>> = there.candidates.iter().filter(is_rightful).collect();
-            if !found.is_empty() {
-                candidates.push((name, there, found));
-            }
-        }
-        let mut best: Option<(Loss, ClusterName, VictimSet<'_, 'a>)> = None;
-        for (name, there, found) in &candidates {
-            let Some(target) = self.placer.targets.get_mut(name) else { continue };
-            let query = VictimQuery { gang, preemptor: &preemptor, access: &access, rights, state };
-            let Some(chosen) = query.cheapest_set(target, found, &there.ending) else { continue };
-            let loss = chosen.loss();
-            if best.as_ref().is_none_or(|(least, ..)| loss < *least) {
-                best = Some((loss, (*name).clone(), chosen));
-            }
-        }
-        let (_, cluster, chosen) = best?;
-        // Capacity that was freed a moment ago may be what the gang waits for.
-        if state.recently_ended_in(&cluster, now).next().is_some() {
-            return None;
-        }
-        let reservation = reservation_for_now(self.placer.targets.get(&cluster)?, &chosen.rows, now);
-        Some((chosen.freed(), reservation))
     }
 }
 
-/// Returns the pools that exceed their entitlements, each with the first resource in which it does.
-pub(super) fn borrowers(pass: &SchedulingPass<'_>) -> Vec<Borrower> {
-    let rights = pass.rights.get_or_init(|| pass.new_rights());
-    let mut all: Vec<Borrower> = vec![];
-    for (pool, resource) in rights.all_excesses() {
-        let Some((held, entitled)) = rights.excess(pool, resource) else { continue };
-        if all.iter().all(|borrower| borrower.pool != *pool) {
-            all.push(Borrower { pool: pool.clone(), resource: resource.clone(), held, entitled });
+/// Returns the forms of a gang that are searched apart, because room in one of them is of no use to another: one for
+/// each model of its main group, and for each zone if it can't span them.
+fn forms(target: &TargetCluster<'_>, request: &PlacementRequest<'_>) -> Vec<Vec<GroupNeed>> {
+    let mut forms = vec![];
+    for gang in affordable_gangs(target, &request.workload.spec, &request.gang) {
+        let Some(main) = main_group(&gang).filter(|main| gang[*main].each.gpu_milli > 0) else {
+            forms.push(gang.into_owned());
+            continue;
+        };
+        for model in target.accepted_models(&gang[main], ModelOrder::InOrder).iter() {
+            let mut form = gang.to_vec();
+            form[main].skus = target.sku(Some(model)).cloned().into_iter().collect();
+            forms.push(form);
         }
     }
-    all
-}
-
-/// Returns whether a workload may be preempted now.
-pub(super) fn is_preemptible(workload: &Workload) -> bool {
-    workload.spec.preemptible == Preemptible::Yes && workload.phase.after(LifecycleEvent::Preempt).is_some()
+    if !needs_one_zone(&request.gang) || target.profiles().by_zone().is_empty() {
+        return forms;
+    }
+    let zones =
+        target.profiles().zones().dedup().filter(|zone| request.gang.iter().all(|group| group.zones.allow(Some(zone))));
+    zones.flat_map(|zone| forms.iter().map(|form| in_zone(form, zone))).collect()
 }

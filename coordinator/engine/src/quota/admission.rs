@@ -1,26 +1,25 @@
 //! Decides whether a gang fits its pool's quota. What it would hold, together with what the pool
 //! holds, must not exceed
 //!
-//! - the pool's entitlement, for every resource that the gang uses. That depends on the fleet's
-//!   capacity, so the planner checks it;
+//! - the pool's entitlement, for every resource that the gang uses, unless it borrows (`lending`). That depends on
+//!   the fleet's capacity, so the planner checks it;
 //! - the limit of the pool and of every pool above it, even if clusters are lost. The state alone
 //!   decides that, so it is checked again when a binding is applied;
 //! - for a workload that may not be preempted: the pool's reservation, together with others like
 //!   it. This applies to every resource that the pool reserves, and it must reserve GPUs for a gang
 //!   with GPUs, or cpu for one without. It is also checked again.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use protocol::ids::{PoolName, UnixMs};
+use protocol::ids::{PoolName, Uid, UnixMs};
 use protocol::pool::{Amounts, PoolSpec, Resource};
 use protocol::workload::Preemptible;
 
-use super::division::{Entitlements, divided_resources};
-use super::ratio::Ratio;
+use super::ledger::{Ledger, NOTHING, of};
+use crate::state::QueueKey;
 use crate::state::pools::Pools;
 use crate::state::reasons::{QuotaBound, ReservationHolder, Shortfall};
-use crate::state::usage::{UsageByPool, holds};
-use crate::state::{Attempt, Workload};
+use crate::state::usage::UsageByPool;
 
 /// Returns what each pool holds, with all pools below it.
 pub(crate) fn held_in_tree(pools: &Pools, usage: &UsageByPool) -> BTreeMap<PoolName, Amounts> {
@@ -31,35 +30,6 @@ pub(crate) fn held_in_tree(pools: &Pools, usage: &UsageByPool) -> BTreeMap<PoolN
         }
     }
     held
-}
-
-/// Resources that pools hold: the leaves alone, and each pool with all pools below it.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Holdings {
-    pub(super) leaves: BTreeMap<PoolName, Amounts>,
-    pub(super) tree: BTreeMap<PoolName, Amounts>,
-}
-
-impl Holdings {
-    /// Removes what a pool does not hold any more.
-    pub(super) fn release(&mut self, pools: &Pools, pool: &PoolName, held: &Amounts) {
-        if let Some(sum) = self.leaves.get_mut(pool) {
-            sum.take_all(held);
-        }
-        for above in pools.with_ancestors(pool) {
-            if let Some(sum) = self.tree.get_mut(above) {
-                sum.take_all(held);
-            }
-        }
-    }
-
-    /// Adds what a pool holds now.
-    fn allocate(&mut self, pools: &Pools, pool: &PoolName, more: &Amounts) {
-        self.leaves.entry(pool.clone()).or_default().add_all(more);
-        for above in pools.with_ancestors(pool) {
-            self.tree.entry(above.clone()).or_default().add_all(more);
-        }
-    }
 }
 
 /// Returns the first limit of a pool, or of one above it, that would be exceeded.
@@ -114,134 +84,69 @@ fn shortfall(pool: &PoolName, bound: QuotaBound, resource: &Resource, most: u64,
     Shortfall { pool: pool.clone(), bound, resource: resource.clone(), most, held, kept: 0, needs }
 }
 
-/// The pools' quotas during a plan.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Ledger {
-    /// All that can be allocated.
-    fleet: Amounts,
-    /// The resources for which pools are held to their entitlements.
-    divided: BTreeSet<Resource>,
-    entitled: Entitlements,
-    /// Resources that pools hold: the leaves in usable clusters, the tree in all of them.
-    held: Holdings,
-    /// Resources that non-preemptible workloads hold.
-    non_preemptible: BTreeMap<PoolName, Amounts>,
-    /// Reserved for the first gang of a pool that waits for quota.
-    for_first: BTreeMap<PoolName, ReservedQuota>,
-    /// Reserved for a gang that has reserved nodes.
-    reserved: BTreeMap<PoolName, ReservedQuota>,
-}
-
-/// A part of a pool's quota that is reserved for a waiting gang.
+/// A part of a pool's entitlement that is reserved for its first waiting gang, so that smaller ones behind it do not
+/// use it up for ever.
 #[derive(Debug, Clone)]
 pub(crate) struct ReservedQuota {
     pub(crate) gang: Amounts,
     pub(crate) holder: ReservationHolder,
+    pub(crate) position: QueueKey,
     /// Workloads that end by then may use it.
     pub(crate) backfill_until: Option<UnixMs>,
-    /// Whether the gang waits only for what is ending: then nobody else may use it.
-    pub(crate) is_due: bool,
 }
 
-/// The properties that decide whether a workload may use quota that is reserved for others.
+/// The properties that decide which quota a workload may use.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct AdmissionRequest {
     pub(crate) preemptible: Preemptible,
+    /// `None` for new members of a running workload.
+    pub(crate) position: Option<QueueKey>,
     /// When it would end, if that is known.
     pub(crate) end: Option<UnixMs>,
-    /// Whether it may use reserved quota on condition that it is preempted for the holder.
-    pub(crate) may_use_reserved_quota: bool,
+    /// Whether it may exceed its pool's entitlement.
+    pub(crate) borrows: bool,
 }
 
-static NOTHING: Amounts = Amounts(BTreeMap::new());
+impl AdmissionRequest {
+    pub(crate) fn borrowing(self) -> Self {
+        Self { borrows: true, ..self }
+    }
 
-fn of<'a>(amounts: &'a BTreeMap<PoolName, Amounts>, pool: &PoolName) -> &'a Amounts {
-    amounts.get(pool).unwrap_or(&NOTHING)
+    /// Returns whether it may use what is reserved for a gang, on condition that it is preempted for that.
+    pub(crate) fn may_backfill(&self) -> bool {
+        self.preemptible == Preemptible::Yes && self.position.is_some()
+    }
 }
 
-impl Ledger {
-    pub(crate) fn new(
-        pools: &Pools,
-        usage: &UsageByPool,
-        fleet: Amounts,
-        entitled: Entitlements,
-        held: BTreeMap<PoolName, Amounts>,
-    ) -> Self {
-        Self {
-            divided: divided_resources(pools, &fleet),
-            fleet,
-            entitled,
-            held: Holdings { leaves: held, tree: held_in_tree(pools, usage) },
-            non_preemptible: usage.iter().map(|(pool, of)| (pool.clone(), of.non_preemptible.clone())).collect(),
-            for_first: BTreeMap::new(),
-            reserved: BTreeMap::new(),
-        }
-    }
-
-    /// Returns what a pool is entitled to.
-    pub(crate) fn entitled(&self, pool: &PoolName) -> &Amounts {
-        of(&self.entitled, pool)
-    }
-
-    /// Returns which part of its entitlement a pool uses: the highest `held / entitled` of all
-    /// resources.
-    pub(crate) fn ratio(&self, pool: &PoolName) -> Ratio {
-        let (held, entitled) = (self.held(pool), self.entitled(pool));
-        let divided = held.iter().filter(|(resource, _)| self.divided.contains(resource));
-        divided.map(|(resource, held)| Ratio::new(held, entitled.of(resource))).max().unwrap_or(Ratio::new(0, 1))
-    }
-
-    /// Returns what a pool holds in usable clusters.
-    pub(crate) fn held(&self, pool: &PoolName) -> &Amounts {
-        of(&self.held.leaves, pool)
-    }
-
+impl Ledger<'_> {
     /// Returns how a gang that would hold `more` exceeds its pool's quota, or `None` if it fits.
-    pub(crate) fn shortfall(
+    pub(crate) fn shortfall(&self, pool: &PoolName, more: &Amounts, request: AdmissionRequest) -> Option<Shortfall> {
+        self.over_limit(pool, more)
+            .or_else(|| self.over_reservation(pool, more, request))
+            .or_else(|| self.over_entitlement(pool, more, request))
+    }
+
+    /// Returns the first limit that a gang would exceed.
+    pub(crate) fn over_limit(&self, pool: &PoolName, more: &Amounts) -> Option<Shortfall> {
+        over_limit(self.pools, &self.tree, pool, more)
+    }
+
+    /// Returns how a gang would exceed its pool's reservation, if it is not preemptible.
+    pub(crate) fn over_reservation(
         &self,
-        pools: &Pools,
         pool: &PoolName,
         more: &Amounts,
         request: AdmissionRequest,
     ) -> Option<Shortfall> {
-        if let Some(shortfall) = over_limit(pools, &self.held.tree, pool, more) {
-            return Some(shortfall);
+        let spec = (request.preemptible == Preemptible::No).then(|| self.pools.spec(pool))??;
+        let mut used = of(&self.non_preemptible, pool).clone();
+        if let Some((_, gang)) = self.first_firm.get(pool).filter(|(first, _)| Some(*first) < request.position) {
+            used.add_all(gang);
         }
-        if let Some(spec) = pools.spec(pool).filter(|_| request.preemptible == Preemptible::No)
-            && let Some(shortfall) = over_reservation(spec, pool, of(&self.non_preemptible, pool), more)
-        {
-            return Some(shortfall);
-        }
-        self.over_entitlement(pool, more, request)
+        over_reservation(spec, pool, &used, more)
     }
 
-    /// Returns the reserved parts of a pool's quota that a workload may not use.
-    fn denied(&self, pool: &PoolName, request: AdmissionRequest) -> impl Iterator<Item = &ReservedQuota> {
-        let ends_in_time = move |reserved: &ReservedQuota| {
-            request.end.zip(reserved.backfill_until).is_some_and(|(end, until)| end <= until)
-        };
-        let all = self.for_first.get(pool).into_iter().chain(self.reserved.get(pool));
-        all.filter(move |reserved| !ends_in_time(reserved) && (reserved.is_due || !request.may_use_reserved_quota))
-    }
-
-    /// Returns the holders of reserved quota that a workload uses on condition that it is preempted
-    /// for them.
-    pub(crate) fn preempted_for(
-        &self,
-        pool: &PoolName,
-        more: &Amounts,
-        request: AdmissionRequest,
-    ) -> Vec<ReservationHolder> {
-        let without_condition = AdmissionRequest { may_use_reserved_quota: false, ..request };
-        if !request.may_use_reserved_quota || self.over_entitlement(pool, more, without_condition).is_none() {
-            return vec![];
-        }
-        let used = self.denied(pool, without_condition).filter(|reserved| !reserved.is_due);
-        used.map(|reserved| reserved.holder.clone()).collect()
-    }
-
-    /// Returns how a gang exceeds its pool's entitlement, or `None` if it fits. A pool that is
-    /// entitled to all of a resource is bounded by free capacity alone.
+    /// Returns how a gang exceeds its pool's entitlement, unless it may borrow the difference.
     pub(crate) fn over_entitlement(
         &self,
         pool: &PoolName,
@@ -249,87 +154,78 @@ impl Ledger {
         request: AdmissionRequest,
     ) -> Option<Shortfall> {
         // GPUs before memory before cpu: the scarcest is named.
-        more.0.iter().rev().find_map(|(resource, needs)| self.over_entitlement_to(pool, resource, *needs, request))
+        more.0.iter().rev().find_map(|(resource, &needs)| {
+            let most = self.bound(pool, resource)?;
+            let kept = self.reserved_against(pool, request).map_or(0, |reserved| reserved.gang.of(resource));
+            let held = self.held(pool).of(resource);
+            let wanted = held.saturating_add(needs);
+            let is_lent = || wanted <= most || self.static_owner(pool, resource, needs).is_none();
+            let borrows = || request.borrows && (kept == 0 || request.may_backfill()) && is_lent();
+            (wanted.saturating_add(kept) > most && !borrows())
+                .then(|| Shortfall { kept, ..shortfall(pool, QuotaBound::Entitlement, resource, most, held, needs) })
+        })
     }
 
-    /// Returns the same for one resource.
-    pub(crate) fn over_entitlement_to(
+    /// Returns the reserved part of a pool's quota, unless a workload may use it without any condition.
+    fn reserved_against(&self, pool: &PoolName, request: AdmissionRequest) -> Option<&ReservedQuota> {
+        self.reserved.get(pool).filter(|reserved| {
+            let ends_in_time = request.end.zip(reserved.backfill_until).is_some_and(|(end, until)| end <= until);
+            let goes_first = |own: QueueKey| own == reserved.position || own.outranks(&reserved.position);
+            !ends_in_time && !request.position.is_some_and(goes_first)
+        })
+    }
+
+    /// Returns the gang whose reserved quota a workload would use.
+    pub(crate) fn bypassed(
         &self,
         pool: &PoolName,
-        resource: &Resource,
-        needs: u64,
+        more: &Amounts,
         request: AdmissionRequest,
-    ) -> Option<Shortfall> {
-        let most = self.divided.contains(resource).then(|| self.entitled(pool).of(resource))?;
-        let is_shared = most < self.fleet.of(resource);
-        if needs == 0 || !is_shared {
-            return None;
-        }
-        let kept = self.denied(pool, request).map(|reserved| reserved.gang.of(resource)).fold(0, u64::saturating_add);
-        let held = self.held(pool).of(resource);
-        (held.saturating_add(kept).saturating_add(needs) > most)
-            .then(|| Shortfall { kept, ..shortfall(pool, QuotaBound::Entitlement, resource, most, held, needs) })
+    ) -> Option<&ReservationHolder> {
+        let reserved = self.reserved_against(pool, request)?;
+        let is_short = |(resource, kept): (&Resource, u64)| {
+            let wanted = self.will_hold(pool, resource).saturating_add(more.of(resource)).saturating_add(kept);
+            more.of(resource) > 0 && self.bound(pool, resource).is_some_and(|most| wanted > most)
+        };
+        reserved.gang.iter().any(is_short).then_some(&reserved.holder)
     }
 
-    /// Reserves quota for a gang that has reserved nodes: it must be there when they are free.
+    /// Returns whether a gang fits its pool's entitlement once `released` and all that is ending are gone.
+    pub(crate) fn is_entitled_to(&self, pool: &PoolName, more: &Amounts, released: &Amounts) -> bool {
+        more.iter().all(|(resource, more)| self.has_room_for(pool, resource, more, released))
+    }
+
+    pub(super) fn has_room_for(&self, pool: &PoolName, resource: &Resource, more: u64, released: &Amounts) -> bool {
+        let wanted = || self.will_hold(pool, resource).saturating_sub(released.of(resource)).saturating_add(more);
+        self.bound(pool, resource).is_none_or(|most| wanted() <= most)
+    }
+
+    /// Returns whether a gang would fit its pool's entitlement and limits if nothing else ran.
+    pub(crate) fn fits_empty_pool(&self, pool: &PoolName, gang: &Amounts) -> bool {
+        self.is_entitled_to(pool, gang, self.held(pool))
+            && over_limit(self.pools, &BTreeMap::new(), pool, gang).is_none()
+    }
+
+    /// Reserves quota for the first waiting gang of a pool.
     pub(crate) fn reserve(&mut self, pool: &PoolName, quota: ReservedQuota) {
-        if self.for_first.get(pool).is_some_and(|first| first.holder.uid == quota.holder.uid) {
-            self.for_first.remove(pool);
-        }
         self.reserved.insert(pool.clone(), quota);
     }
 
-    /// Reserves quota for the first gang of a pool that waits for it, so that smaller ones behind
-    /// it do not use it up forever. Does nothing if the gang would exceed the quota of an empty
-    /// pool.
-    pub(crate) fn reserve_for_first(
-        &mut self,
-        pools: &Pools,
-        shortfall: &Shortfall,
-        pool: &PoolName,
-        gang: &Amounts,
-        holder: ReservationHolder,
-    ) {
-        let fits_empty_pool = |(resource, needs): (&Resource, u64)| {
-            let (most, fleet) = (self.entitled(pool).of(resource), self.fleet.of(resource));
-            needs <= most || most >= fleet || !self.divided.contains(resource)
-        };
-        if !gang.iter().all(fits_empty_pool) || over_limit(pools, &BTreeMap::new(), pool, gang).is_some() {
-            return;
-        }
-        match shortfall.bound {
-            QuotaBound::Entitlement | QuotaBound::Limit => {
-                let quota = || ReservedQuota { gang: gang.clone(), holder, backfill_until: None, is_due: false };
-                self.for_first.entry(pool.clone()).or_insert_with(quota);
-            }
-            QuotaBound::Reservation => {
-                let is_possible =
-                    pools.spec(pool).is_some_and(|spec| over_reservation(spec, pool, &NOTHING, gang).is_none());
-                if is_possible {
-                    self.non_preemptible.entry(pool.clone()).or_default().add_all(gang);
-                }
-            }
+    pub(crate) fn is_reserved_for(&self, pool: &PoolName, gang: Uid) -> bool {
+        self.reserved.get(pool).is_some_and(|reserved| reserved.holder.uid == gang)
+    }
+
+    /// Releases the quota that is reserved for the gang at this position, if any is.
+    pub(crate) fn release_reserved(&mut self, pool: &PoolName, position: QueueKey) {
+        if self.reserved.get(pool).is_some_and(|reserved| reserved.position == position) {
+            self.reserved.remove(pool);
         }
     }
 
-    /// Returns the ledger without these attempts.
-    pub(crate) fn without<'a>(
-        &self,
-        pools: &Pools,
-        attempts: impl IntoIterator<Item = (&'a Workload, &'a Attempt)>,
-    ) -> Self {
-        let mut ledger = self.clone();
-        for (workload, attempt) in attempts {
-            ledger.held.release(pools, &workload.pool, &holds(attempt.held()));
-        }
-        ledger
-    }
-
-    /// Adds what a placed gang holds.
-    pub(crate) fn allocate(&mut self, pools: &Pools, pool: &PoolName, more: &Amounts, preemptible: Preemptible) {
-        self.held.allocate(pools, pool, more);
-        if preemptible == Preemptible::No {
-            self.non_preemptible.entry(pool.clone()).or_default().add_all(more);
+    /// Keeps a pool's reservation for the first non-preemptible gang that waits for it and could ever fit.
+    pub(crate) fn keep_reservation(&mut self, pool: &PoolName, position: QueueKey, gang: Amounts) {
+        if self.pools.spec(pool).is_some_and(|spec| over_reservation(spec, pool, &NOTHING, &gang).is_none()) {
+            self.first_firm.entry(pool.clone()).or_insert((position, gang));
         }
     }
 }

@@ -144,6 +144,15 @@ pub fn entitlements(pools: &Pools, fleet: &Amounts, demands: &BTreeMap<PoolName,
     tree.divide(fleet, demands, resources.into_iter())
 }
 
+/// Returns the [`entitlements`] to the resources for which pools are held to them.
+pub(crate) fn binding_entitlements(
+    pools: &Pools,
+    fleet: &Amounts,
+    demands: &BTreeMap<PoolName, Amounts>,
+) -> Entitlements {
+    PoolTree::of(pools).divide(fleet, demands, divided_resources(pools, fleet).iter())
+}
+
 /// Returns what each pool would be entitled to if no pool had a credit grant, with these allocation
 /// units.
 pub(crate) fn without_grants(
@@ -171,7 +180,7 @@ pub(crate) fn with_grants<'a>(
 }
 
 /// The tree of pools, ready for several divisions. A pool is its index in the order of names.
-pub(super) struct PoolTree<'a> {
+struct PoolTree<'a> {
     pools: Vec<(&'a PoolName, &'a PoolSpec)>,
     /// Pools without a parent.
     roots: Vec<usize>,
@@ -194,7 +203,7 @@ struct Claims {
 }
 
 impl<'a> PoolTree<'a> {
-    pub(super) fn of(pools: &'a Pools) -> Self {
+    fn of(pools: &'a Pools) -> Self {
         let grants = pools.credit_grants();
         let pools: Vec<(&PoolName, &PoolSpec)> = pools.all().into_iter().collect();
         let (mut roots, mut children) = (vec![], vec![vec![]; pools.len()]);
@@ -212,7 +221,7 @@ impl<'a> PoolTree<'a> {
 
     /// Returns what each pool is entitled to of these resources of `fleet`, for these demands of
     /// the leaves.
-    pub(super) fn divide<'r>(
+    fn divide<'r>(
         &self,
         fleet: &Amounts,
         demands: &BTreeMap<PoolName, Amounts>,

@@ -111,6 +111,11 @@ impl Attempt {
         self.placement.iter().chain(self.leaving())
     }
 
+    /// Returns the members that are being ended: all of them once it is stopped.
+    pub(crate) fn ending(&self) -> impl Iterator<Item = &GroupPlacement> {
+        self.placement.iter().filter(|_| self.stop.is_some()).chain(self.leaving())
+    }
+
     /// Returns when it got its present size, or `None` before it runs. Members that ended by
     /// themselves since do not count.
     pub(crate) fn sized_at(&self) -> Option<UnixMs> {

@@ -16,7 +16,7 @@ use super::archive::{Archive, Archived};
 use super::listing::Counts;
 use super::live_indices::LiveIndices;
 use super::queue_entry::EquivalenceClasses;
-use super::{Attempt, State, Workload};
+use super::{Attempt, QueueEntry, State, Workload};
 use crate::lifecycle::Phase;
 use crate::state::demand_mix::{DemandMix, GangRequest};
 use crate::state::pools::Pools;
@@ -365,6 +365,16 @@ impl State {
     pub(crate) fn overdue(&self, now: UnixMs) -> impl Iterator<Item = (&WorkloadKey, Uid)> {
         let due = self.indices.expiries.iter().take_while(move |(at, _)| *at <= now);
         due.filter_map(|(_, key)| Some((key, self.find(key)?.uid())))
+    }
+
+    /// Returns the entry at a position of a pool's queue.
+    pub(crate) fn queue_entry(&self, pool: &PoolName, key: QueueKey) -> Option<&QueueEntry> {
+        self.indices.usage.get(pool)?.queue.get(&key)
+    }
+
+    /// Returns the workload with this UID, unless it is archived.
+    pub(crate) fn workload_by_uid(&self, uid: Uid) -> Option<&Workload> {
+        self.workload(self.by_uid.get(&uid)?)
     }
 
     /// Returns the live attempts that were backfilled on capacity which is reserved for this

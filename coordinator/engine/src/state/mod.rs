@@ -72,7 +72,7 @@ pub use prefetch::prefetching;
 pub(crate) use prefetch::{PREFETCH_GROUP, prefetch};
 pub use protocol::api::reasons::{self, Avoided, UnmetDependency};
 pub use protocol::api::{InDoubtWorkload, RestoreStatus, UnknownAttempt};
-pub(crate) use queue_entry::{EquivalenceClass, QueueEntry};
+pub(crate) use queue_entry::{EquivalenceClass, Family, PoolClasses, QueueEntry, main_group};
 pub use refusals::{MAX_REFUSED_NODES, Refusals};
 pub use restored::{Restored, SKIPPED_ENTRIES, Stray};
 pub use stopping::Stopping;

@@ -1,19 +1,24 @@
 //! The planner's memory from one plan to the next: since when a condition has lasted,
-//! reservations, and entitlement credit.
+//! reservations, claims, and entitlement credit.
 //!
 //! The leader writes it to the log from time to time (`commands::remember`). So the next leader
 //! continues from there, and every replica can explain why a workload waits.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use protocol::ids::{AttemptNumber, ClusterName, NodeName, PoolName, Uid, UnixMs};
+use imbl::{OrdMap, OrdSet};
+use protocol::control::GroupPlacement;
+use protocol::ids::{AttemptNumber, ClusterName, CommandNumber, NodeName, PoolName, Uid, UnixMs};
 use protocol::pool::Resource;
 use record::Record;
 
+use super::Tenant;
 use super::credit::EntitlementCredit;
+use super::reasons::ReservationHolder;
+use crate::level::Level;
 
-/// How long a pool must have exceeded its entitlement, or a gang must have been blocked by lower
-/// priorities, before workloads are preempted for it, in ms.
+/// How long a gang must have been blocked before workloads are preempted for it, in ms.
 pub const RECLAIM_AFTER_MS: u64 = 30_000;
 
 /// The memory is written again after this time even if nothing changed, in ms. A new leader does
@@ -27,9 +32,9 @@ pub struct PlannerMemory {
     pub(crate) at: UnixMs,
     /// How long a condition must last before workloads are preempted for it, in ms.
     pub(crate) reclaim_after_ms: u64,
-    /// Since when pools have exceeded their entitlements.
-    pub(crate) over_entitlement: BTreeMap<(PoolName, Resource), UnixMs>,
-    /// Since when gangs have been blocked by running workloads.
+    /// Unused. Releases before 0.3.0 require it.
+    over_entitlement: BTreeMap<(PoolName, Resource), UnixMs>,
+    /// Since when the first gang of each pool has been blocked by running workloads.
     pub(crate) blocked: BTreeMap<Uid, UnixMs>,
     /// When the planner last looked for consolidations.
     pub(crate) consolidated_at: Option<UnixMs>,
@@ -41,6 +46,71 @@ pub struct PlannerMemory {
     pub(crate) idle_since: IdleSince,
     /// The pools' entitlement credit.
     pub(crate) credit: EntitlementCredit,
+    /// Since when pools have had blocked gangs without interruption.
+    #[n(9, default, level = 7)]
+    pub(crate) blocked_pools: BTreeMap<PoolName, UnixMs>,
+    /// The oldest first.
+    #[n(10, default, level = 7)]
+    pub(crate) claims: Vec<Arc<Claim>>,
+    #[n(skip)]
+    pub(crate) local: LocalMemory,
+}
+
+/// The part of the memory that is not written to the log. A new leader rebuilds it within a few plans.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct LocalMemory {
+    /// The feature level at the last plan.
+    pub(crate) level: Level,
+    pub(crate) next_plan: Option<UnixMs>,
+    pub(crate) sweep: Sweep,
+    pub(crate) earmarks: OrdMap<Uid, Arc<Earmark>>,
+    /// When the users of fair-share pools last got capacity.
+    pub(crate) served_at: OrdMap<(PoolName, Tenant), UnixMs>,
+}
+
+/// The progress of the searches that take several plans on a large fleet (`queue::review`).
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Sweep {
+    /// No plan searches before this time.
+    pub(crate) pauses_until: Option<UnixMs>,
+    /// The index of the first cluster that is being searched.
+    pub(crate) window: usize,
+    /// When the searches there began, unless the next plan begins them.
+    pub(crate) began_at: Option<UnixMs>,
+    /// The gangs for which they have found no victims.
+    pub(crate) searched: OrdSet<Uid>,
+    /// The gangs whose reservations have had their turn, by window.
+    pub(crate) reserved: OrdMap<usize, OrdSet<Uid>>,
+}
+
+/// A placement that is kept for a gang while its capacity is being freed.
+#[derive(Debug, Clone, PartialEq, Eq, Record)]
+pub(crate) struct Claim {
+    pub(crate) uid: Uid,
+    /// The attempt that will run there.
+    pub(crate) attempt: AttemptNumber,
+    pub(crate) cluster: ClusterName,
+    pub(crate) placement: Vec<GroupPlacement>,
+    /// The gangs whose reserved nodes or quota it uses as a backfill.
+    pub(crate) bypassed: Vec<ReservationHolder>,
+    /// The end of the last grace period for which it waits.
+    pub(crate) until: UnixMs,
+    /// The workload with that grace period.
+    pub(crate) last: Option<Uid>,
+    /// True if workloads were preempted for it.
+    pub(crate) has_victims: bool,
+    /// Until a plan has seen the preemption applied: each victim, with the last command that had sized it.
+    pub(crate) unconfirmed: Vec<(Uid, CommandNumber)>,
+    /// Since when the ending attempts have not seemed to free enough.
+    pub(crate) doubted_since: Option<UnixMs>,
+}
+
+/// The nodes on which a gang waits for its victims to reach their minimum run time.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Earmark {
+    pub(crate) cluster: ClusterName,
+    pub(crate) nodes: Vec<NodeName>,
+    pub(crate) until: UnixMs,
 }
 
 /// Nodes that are reserved for a waiting gang.
@@ -57,13 +127,6 @@ pub(crate) type Reservations = BTreeMap<Uid, Reservation>;
 
 /// Since when attempts have been idle.
 pub(crate) type IdleSince = BTreeMap<(Uid, AttemptNumber), UnixMs>;
-
-impl Reservation {
-    /// Returns whether the gang's first expected start has passed, or was unknown.
-    pub(crate) fn is_late(&self, now: UnixMs) -> bool {
-        self.start.is_none_or(|start| start <= now)
-    }
-}
 
 impl Default for PlannerMemory {
     fn default() -> Self {
@@ -85,6 +148,20 @@ impl PlannerMemory {
             reservations: Reservations::new(),
             idle_since: IdleSince::new(),
             credit: EntitlementCredit::default(),
+            blocked_pools: BTreeMap::new(),
+            claims: vec![],
+            local: LocalMemory::default(),
+        }
+    }
+
+    /// Returns the beginning of the next plan's memory: the parts that most plans don't work out anew.
+    pub(crate) fn successor(&self, level: Level, now: UnixMs) -> Self {
+        Self {
+            at: now,
+            consolidated_at: self.consolidated_at,
+            consolidation_from: self.consolidation_from.clone(),
+            local: LocalMemory { level, ..LocalMemory::default() },
+            ..Self::new(self.reclaim_after_ms)
         }
     }
 
@@ -93,14 +170,20 @@ impl PlannerMemory {
     /// It leaves out since when attempts are idle: they are ended for it, and whether they worked
     /// while no leader looked is unknown.
     pub fn news(&self, written: &PlannerMemory) -> Option<PlannerMemory> {
-        let known = self.over_entitlement == written.over_entitlement
-            && self.blocked == written.blocked
-            && self.reservations == written.reservations
-            && self.credit == written.credit.at(self.credit.noted_at());
+        let mut news = PlannerMemory { idle_since: IdleSince::new(), local: LocalMemory::default(), ..self.clone() };
+        if self.local.level < Level(7) {
+            news.blocked_pools.clear();
+            news.claims.clear();
+        }
+        let known = news.blocked_pools == written.blocked_pools
+            && news.blocked == written.blocked
+            && news.reservations == written.reservations
+            && news.claims == written.claims
+            && news.credit == written.credit.at(news.credit.noted_at());
         let nothing =
-            self.over_entitlement.is_empty() && self.blocked.is_empty() && self.credit == EntitlementCredit::default();
-        let is_recent = self.at.0.saturating_sub(written.at.0) < REWRITE_AFTER_MS;
-        (!known || !(nothing || is_recent)).then(|| PlannerMemory { idle_since: IdleSince::new(), ..self.clone() })
+            news.blocked_pools.is_empty() && news.blocked.is_empty() && news.credit == EntitlementCredit::default();
+        let is_recent = news.at.0.saturating_sub(written.at.0) < REWRITE_AFTER_MS;
+        (!known || !(nothing || is_recent)).then_some(news)
     }
 
     /// Returns the memory as a new leader continues with it. Conditions have lasted as long as when
@@ -111,21 +194,27 @@ impl PlannerMemory {
         PlannerMemory {
             at: now.max(self.at),
             reclaim_after_ms,
-            over_entitlement: self.over_entitlement.iter().map(|(key, since)| (key.clone(), later(since))).collect(),
+            over_entitlement: BTreeMap::new(),
             blocked: self.blocked.iter().map(|(uid, since)| (*uid, later(since))).collect(),
             consolidated_at: None,
             consolidation_from: self.consolidation_from.iter().map(|(uid, from)| (*uid, later(from))).collect(),
             reservations: self.reservations.clone(),
             idle_since: IdleSince::new(),
             credit: self.credit.after_a_gap(unobserved),
+            blocked_pools: self.blocked_pools.iter().map(|(pool, since)| (pool.clone(), later(since))).collect(),
+            claims: self.claims.clone(),
+            local: LocalMemory::default(),
         }
     }
 
-    /// Returns when the next condition will have lasted long enough for a preemption, if any is on
-    /// its way there.
-    pub(crate) fn next_reclaim(&self, now: UnixMs) -> Option<UnixMs> {
-        let due = |since: &UnixMs| UnixMs(since.0.saturating_add(self.reclaim_after_ms));
-        self.over_entitlement.values().chain(self.blocked.values()).map(due).filter(|at| *at > now).min()
+    /// Returns when a plan may decide more although nothing has changed: a delay ends, or searches go on.
+    pub fn next_plan(&self) -> Option<UnixMs> {
+        self.local.next_plan
+    }
+
+    /// Returns the gangs for which capacity is being freed, with their future placements.
+    pub fn claimed(&self) -> impl Iterator<Item = (Uid, (&ClusterName, &[GroupPlacement]))> {
+        self.claims.iter().map(|claim| (claim.uid, (&claim.cluster, &claim.placement[..])))
     }
 
     /// Returns the gangs that have reserved nodes, with those.
@@ -133,7 +222,7 @@ impl PlannerMemory {
         self.reservations.iter().map(|(uid, reservation)| (*uid, (&reservation.cluster, &reservation.nodes[..])))
     }
 
-    /// Returns since when a gang has been blocked by running workloads, if it is.
+    /// Returns since when a gang has been blocked by running workloads, if it is the first of its pool.
     pub fn blocked_since(&self, uid: Uid) -> Option<UnixMs> {
         self.blocked.get(&uid).copied()
     }

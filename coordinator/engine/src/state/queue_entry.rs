@@ -2,15 +2,16 @@
 //! place for one workload of a class, it knows that the others fail, too, without looking at them.
 
 use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use protocol::data::DataKey;
 use protocol::ids::{ClusterName, Namespace, PoolName, Region, Uid, UnixMs, WorkloadKey, WorkloadName};
-use protocol::resources::{Money, Resources};
+use protocol::resources::{Money, Resources, Span};
 use protocol::workload::{Features, Framework, GroupNeed, Preemptible};
 
-use super::{QueueKey, Workload};
+use super::{QueueKey, Tenant, Workload};
 use crate::placement::filters::PodIdentity;
 
 /// The data of a queued workload that a plan reads before the workload itself.
@@ -20,10 +21,12 @@ pub(crate) struct QueueEntry {
     pub(crate) uid: Uid,
     /// It waits out a backoff until then.
     pub(crate) not_before: Option<UnixMs>,
+    /// When it was submitted, or became ready for its next attempt.
+    pub(crate) since: UnixMs,
     /// Whether it waits for other workloads to succeed, or is in doubt after a restore.
     pub(crate) dependent: bool,
-    /// Whether its infrastructure failed before: it may avoid the place.
-    pub(crate) failed_before: bool,
+    /// Whether it had an attempt before. It may avoid that place, and have waited less than those behind it.
+    pub(crate) is_retry: bool,
     pub(crate) class: Arc<EquivalenceClass>,
 }
 
@@ -32,128 +35,209 @@ pub(crate) struct QueueEntry {
 /// it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct EquivalenceClass {
-    /// The request of the gang's last member. It comes first, because it tells most classes apart at once.
-    request: Option<Resources>,
+    /// The requests of all members. They come first, because they tell most classes apart at once.
+    pub(crate) total: Resources,
+    /// The request of one member of its main group, and the size of that group.
+    pub(crate) main: (Resources, u32),
     pub(crate) pool: PoolName,
+    pub(crate) priority: i32,
+    pub(crate) tenant: Tenant,
     pub(crate) preemptible: Preemptible,
-    /// `None` if the specification names none or several: it can run nowhere.
-    pub(crate) framework: Option<Framework>,
-    pub(crate) cluster: ClusterRequirements,
-    pub(crate) regions: Vec<Region>,
-    /// The clusters that it requires, and those that it avoids.
-    pub(crate) clusters: [Vec<ClusterName>; 2],
+    /// The basis of its expected duration, unless it is preemptible and may be backfilled regardless.
+    duration: Option<(Namespace, Option<Span>)>,
+    pub(crate) family: Arc<Family>,
     pub(crate) gang: Vec<GroupNeed>,
     pub(crate) identity: Option<Box<PodIdentity>>,
     /// Its cost limit per hour.
-    pub(crate) max_cost: Option<Money>,
+    max_cost: Option<Money>,
+}
+
+/// The properties that decide which nodes a gang's main group may use. Gangs of all sizes and pools share a family.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Family {
+    /// One member of the main group, without cpu, memory and pod rules.
+    pub(crate) member: Option<GroupNeed>,
+    /// True if the group has pod rules. Its RuntimeClass may then add tolerations.
+    pub(crate) has_rules: bool,
+    /// `None` if the specification names none or several: it can run nowhere.
+    pub(crate) framework: Option<Framework>,
+    cluster: ClusterRequirements,
+    regions: Vec<Region>,
+    /// The clusters that it requires, and those that it avoids.
+    clusters: [Vec<ClusterName>; 2],
     /// The workload in whose cluster it must run.
-    pub(crate) companion: Option<(Namespace, WorkloadName)>,
+    companion: Option<(Namespace, WorkloadName)>,
     /// Data that its cluster must have, sorted.
-    pub(crate) data: Vec<DataKey>,
+    data: Vec<DataKey>,
     /// The cluster to whose volume claims it has written.
     home: Option<ClusterName>,
 }
 
 /// Features that a workload needs in its cluster, apart from its framework.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct ClusterRequirements {
-    pub(crate) fences: bool,
-    pub(crate) secrets: bool,
-    pub(crate) manifests: bool,
-    pub(crate) features: Features,
+struct ClusterRequirements {
+    fences: bool,
+    secrets: bool,
+    tokens: bool,
+    manifests: bool,
+    features: Features,
+}
+
+/// Returns the index of the group that requests most of a gang.
+pub(crate) fn main_group(gang: &[GroupNeed]) -> Option<usize> {
+    (0..gang.len()).max_by_key(|index| {
+        let all = gang[*index].each.times(gang[*index].count.into());
+        (all.gpu_milli, all.cpu_milli)
+    })
 }
 
 impl EquivalenceClass {
-    pub(crate) fn of(workload: &Workload) -> Self {
-        let (spec, namespace) = (&workload.spec, &workload.key.namespace);
+    fn of(workload: &Workload) -> Self {
+        let spec = &workload.spec;
+        let gang = spec.gang();
+        let main = main_group(&gang).map(|index| &gang[index]);
+        let duration = || (workload.key.namespace.clone(), spec.expected_duration);
+        Self {
+            total: gang.iter().fold(Resources::ZERO, |sum, group| sum + group.each.times(group.count.into())),
+            main: main.map(|group| (group.each, group.count)).unwrap_or_default(),
+            pool: workload.pool.clone(),
+            priority: spec.priority,
+            tenant: Tenant::of(workload),
+            preemptible: spec.preemptible,
+            duration: (spec.preemptible == Preemptible::No).then(duration),
+            family: Arc::new(Family::of(workload, main)),
+            identity: PodIdentity::of(workload, &gang),
+            gang,
+            max_cost: spec.placement.max_cost_per_hour,
+        }
+    }
+}
+
+impl Family {
+    fn of(workload: &Workload, main: Option<&GroupNeed>) -> Self {
+        let spec = &workload.spec;
         let required = spec.data.iter().filter(|need| need.require);
         let mut data: Vec<DataKey> = required.map(|need| need.data.clone()).collect();
         data.sort();
-        let gang = spec.gang();
+        let mut member = main.map(|group| GroupNeed {
+            count: 1,
+            each: Resources { gpu_milli: group.each.gpu_milli, ..Resources::ZERO },
+            ..group.clone()
+        });
+        let pod = member.as_mut().and_then(|member| member.constraints.as_mut());
+        let rules = pod.filter(|pod| pod.rules.is_some()).and_then(|pod| Arc::make_mut(pod).rules.take());
         Self {
-            request: gang.last().map(|group| group.each),
-            pool: workload.pool.clone(),
-            preemptible: spec.preemptible,
+            member,
+            has_rules: rules.is_some(),
             framework: spec.framework().ok(),
             cluster: ClusterRequirements {
                 fences: spec.fence().is_some(),
                 secrets: !spec.secrets.is_empty(),
+                tokens: !spec.tokens.is_empty(),
                 manifests: spec.manifest.is_some(),
                 features: spec.features(),
             },
             regions: spec.placement.regions.require.clone(),
             clusters: [spec.placement.clusters.require.clone(), spec.placement.clusters.avoid.clone()],
-            identity: PodIdentity::of(workload, &gang),
-            gang,
-            max_cost: spec.placement.max_cost_per_hour,
-            companion: spec.placement.same_cluster_as.clone().map(|name| (namespace.clone(), name)),
+            companion: spec.placement.same_cluster_as.clone().map(|name| (workload.key.namespace.clone(), name)),
             data,
             home: workload.home().cloned(),
         }
     }
 }
 
-/// The classes of all queued workloads. Each exists once, so two classes are equal if their
-/// addresses are.
+/// The classes of all queued workloads that don't wait for others. Each class and each family exists once, so two
+/// are equal if their addresses are.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct EquivalenceClasses(BTreeMap<PoolName, PoolClasses>);
+pub(crate) struct EquivalenceClasses {
+    by_pool: BTreeMap<PoolName, PoolClasses>,
+    /// The number of classes in each family.
+    families: OrdMap<Arc<Family>, u64>,
+}
 
 /// The classes in one pool's queue.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct PoolClasses {
     /// The queue keys of each class.
-    pub(crate) members: OrdMap<Arc<EquivalenceClass>, OrdSet<QueueKey>>,
-    /// The queue keys of workloads that failed somewhere, and so may differ from their class.
-    pub(crate) failed_before: OrdSet<QueueKey>,
+    members: OrdMap<Arc<EquivalenceClass>, OrdSet<QueueKey>>,
+    /// The classes by their first workload.
+    pub(crate) heads: OrdMap<QueueKey, Arc<EquivalenceClass>>,
+}
+
+impl PoolClasses {
+    /// Returns the next workload of a class.
+    pub(crate) fn after(&self, class: &EquivalenceClass, key: QueueKey) -> Option<QueueKey> {
+        self.members.get(class)?.range((Excluded(key), Unbounded)).next().copied()
+    }
+
+    /// Returns the number of workloads in a class.
+    pub(crate) fn size_of(&self, class: &EquivalenceClass) -> u64 {
+        self.members.get(class).map_or(0, |members| members.len() as u64)
+    }
 }
 
 impl EquivalenceClasses {
     /// Adds a workload to its class, and returns its queue entry.
     pub(super) fn insert(&mut self, workload: &Workload) -> QueueEntry {
-        let (class, key) = (EquivalenceClass::of(workload), QueueKey::of(workload));
-        let of_pool = self.0.entry(workload.pool.clone()).or_default();
-        let class = match of_pool.members.get_key_value_mut(&class) {
-            Some((shared, members)) => {
-                members.insert(key);
-                Arc::clone(shared)
-            }
-            None => {
-                let class = Arc::new(class);
-                of_pool.members.insert(Arc::clone(&class), OrdSet::unit(key));
-                class
-            }
-        };
-        let failed_before = !workload.avoids(UnixMs(0)).is_empty();
-        if failed_before {
-            of_pool.failed_before.insert(key);
-        }
+        let class = EquivalenceClass::of(workload);
+        let dependent = workload.is_dependent();
+        let ended_at = workload.attempts.last().and_then(|attempt| attempt.ended_at);
         QueueEntry {
             key: workload.key.clone(),
             uid: workload.uid,
             not_before: workload.not_before,
-            dependent: workload.is_dependent(),
-            failed_before,
-            class,
+            since: ended_at.max(workload.not_before).unwrap_or(workload.submitted_at),
+            dependent,
+            is_retry: !workload.attempts.is_empty(),
+            class: if dependent { Arc::new(class) } else { self.join(class, QueueKey::of(workload)) },
         }
+    }
+
+    fn join(&mut self, mut class: EquivalenceClass, key: QueueKey) -> Arc<EquivalenceClass> {
+        let of_pool = self.by_pool.entry(class.pool.clone()).or_default();
+        if let Some((shared, members)) = of_pool.members.get_key_value_mut(&class) {
+            if let Some(first) = members.get_min().filter(|first| key < **first) {
+                of_pool.heads.remove(first);
+                of_pool.heads.insert(key, Arc::clone(shared));
+            }
+            members.insert(key);
+            return Arc::clone(shared);
+        }
+        if let Some((family, classes)) = self.families.get_key_value_mut(&class.family) {
+            class.family = Arc::clone(family);
+            *classes += 1;
+        } else {
+            self.families.insert(Arc::clone(&class.family), 1);
+        }
+        let class = Arc::new(class);
+        of_pool.members.insert(Arc::clone(&class), OrdSet::unit(key));
+        of_pool.heads.insert(key, Arc::clone(&class));
+        class
     }
 
     /// Removes a workload that leaves its queue.
-    pub(super) fn remove(&mut self, entry: &QueueEntry, key: QueueKey) {
-        let Some(of_pool) = self.0.get_mut(&entry.class.pool) else { return };
-        of_pool.failed_before.remove(&key);
-        if let Some(members) = of_pool.members.get_mut(&entry.class) {
-            members.remove(&key);
-            if members.is_empty() {
-                of_pool.members.remove(&entry.class);
-            }
+    pub(super) fn remove(&mut self, QueueEntry { class, dependent, .. }: &QueueEntry, key: QueueKey) {
+        let Some(of_pool) = self.by_pool.get_mut(&class.pool).filter(|_| !dependent) else { return };
+        let Some(members) = of_pool.members.get_mut(class) else { return };
+        members.remove(&key);
+        let head = of_pool.heads.remove(&key);
+        if let Some(first) = members.get_min() {
+            of_pool.heads.extend(head.map(|class| (*first, class)));
+            return;
         }
+        of_pool.members.remove(class);
         if of_pool.members.is_empty() {
-            self.0.remove(&entry.class.pool);
+            self.by_pool.remove(&class.pool);
+        }
+        if let Some(classes @ 2..) = self.families.get_mut(&class.family) {
+            *classes -= 1;
+        } else {
+            self.families.remove(&class.family);
         }
     }
 
-    /// Returns the classes in a pool's queue.
-    pub(crate) fn of_pool(&self, pool: &PoolName) -> Option<&PoolClasses> {
-        self.0.get(pool)
+    /// Returns the pools that have any classes, by name.
+    pub(crate) fn by_pool(&self) -> impl Iterator<Item = (&PoolName, &PoolClasses)> {
+        self.by_pool.iter()
     }
 }

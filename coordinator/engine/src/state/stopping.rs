@@ -92,6 +92,13 @@ impl Workload {
 }
 
 impl State {
+    /// Returns the end of an attempt's minimum run time, if its pool has one. An attempt that is still starting
+    /// counts from its binding, so that one that never starts is not protected for ever.
+    pub(crate) fn protected_until(&self, workload: &Workload, attempt: &Attempt) -> Option<UnixMs> {
+        let Span(ms) = self.pools.min_run_time(&workload.pool);
+        (ms > 0).then(|| UnixMs(attempt.running_at.unwrap_or(attempt.bound_at).0.saturating_add(ms)))
+    }
+
     /// Warns if a workload's pools allow a shorter grace period than it has asked for.
     pub fn grace_period_warning(&self, key: &WorkloadKey) -> Option<String> {
         let Workload { spec, pool, .. } = self.workload(key).filter(|_| !self.pools.is_unconfigured())?;

@@ -216,4 +216,7 @@ pub enum PreemptionReason {
     /// It fits on other nodes, and the other workload fits only where it is.
     #[serde(rename = "moved")]
     Consolidated,
+    /// Its cpu or memory keeps the other workload from GPUs to which that is entitled.
+    #[n(6, level = 7)]
+    StrandsGpus,
 }

@@ -88,6 +88,9 @@ impl fmt::Display for PreemptionReason {
             PreemptionReason::Consolidated => {
                 f.write_str("it fits on other nodes, and the other workload fits only here")
             }
+            PreemptionReason::StrandsGpus => {
+                f.write_str("its cpu or memory kept the other workload from GPUs to which that is entitled")
+            }
             PreemptionReason::Backfilled => {
                 f.write_str("it was backfilled, and has to end when the workload ahead of it can start")
             }

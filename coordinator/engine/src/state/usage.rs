@@ -13,7 +13,7 @@ use protocol::sku::Sku;
 use protocol::workload::{GroupNeed, Preemptible};
 
 use crate::lifecycle::Phase;
-use crate::state::{QueueEntry, QueueKey, Workload};
+use crate::state::{QueueEntry, QueueKey, Tenant, Workload};
 
 /// The usage and demand of one pool.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -24,6 +24,10 @@ pub struct Usage {
     pub pending: Amounts,
     /// Resources that live attempts hold.
     pub held: Amounts,
+    /// The part of `held` that is being given up.
+    pub(crate) ending: Amounts,
+    /// Resources that the live attempts of each user hold.
+    pub(crate) by_user: OrdMap<Tenant, Resources>,
     /// Resources that live attempts hold and that can't be preempted.
     pub non_preemptible: Amounts,
     /// The number of workloads that have not ended.
@@ -79,7 +83,22 @@ pub(crate) fn holds_any(placement: &[GroupPlacement], resource: &Resource) -> bo
     })
 }
 
+/// Returns the requests of all placed members.
+pub(crate) fn total<'a>(placement: impl IntoIterator<Item = &'a GroupPlacement>) -> Resources {
+    placement.into_iter().fold(Resources::ZERO, |sum, group| sum + group.each.times(members(group).into()))
+}
+
 impl Usage {
+    /// Changes the sum of a workload's user by what its live attempt holds.
+    fn update_user(&mut self, workload: &Workload, change: impl Fn(Resources, Resources) -> Resources) {
+        let Some(attempt) = workload.live_attempt() else { return };
+        let user = Tenant::of(workload);
+        match change(self.by_user.get(&user).copied().unwrap_or_default(), total(attempt.held())) {
+            Resources::ZERO => self.by_user.remove(&user),
+            sum => self.by_user.insert(user, sum),
+        };
+    }
+
     /// Changes each sum by what a workload contributes to it.
     fn update(&mut self, workload: &Workload, change: impl Fn(&mut Amounts, Resource, u64)) {
         // A workload that waits for dependencies requests nothing yet.
@@ -91,6 +110,9 @@ impl Usage {
         let Some(attempt) = workload.live_attempt() else { return };
         for group in attempt.held() {
             count_placed(group, members(group), |resource, amount| change(&mut self.held, resource, amount));
+        }
+        for group in attempt.ending() {
+            count_placed(group, members(group), |resource, amount| change(&mut self.ending, resource, amount));
         }
         for group in attempt.placement.iter().filter(|_| workload.spec.preemptible == Preemptible::No) {
             // Members beyond the minimum can always be preempted.
@@ -108,6 +130,7 @@ pub(crate) fn add_workload(all: &mut UsageByPool, workload: &Workload) {
     let usage = all.entry(workload.pool.clone()).or_default();
     usage.live += 1;
     usage.update(workload, Amounts::add);
+    usage.update_user(workload, |sum, held| sum + held);
 }
 
 /// Removes a workload from the usage of its pool. It must not have changed since it was added.
@@ -118,6 +141,7 @@ pub(crate) fn remove_workload(all: &mut UsageByPool, workload: &Workload) {
     let Some(usage) = all.get_mut(&workload.pool) else { return };
     usage.live -= 1;
     usage.update(workload, |sum, resource, amount| sum.take(&resource, amount));
+    usage.update_user(workload, |sum, held| sum.saturating_sub(&held));
     if usage.live == 0 {
         all.remove(&workload.pool);
     }

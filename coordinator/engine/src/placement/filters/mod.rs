@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use protocol::kubernetes::{ObjectFacts, ObjectUse, PodConstraints};
 
-pub(crate) use cluster::{ClusterPods, Repulsion};
+pub(crate) use cluster::ClusterPods;
 pub(super) use gang_search::fit;
 pub(crate) use gang_search::{fits_on, placing_order};
 pub(super) use group_search::{assign, excluded_nodes};

@@ -1,0 +1,310 @@
+//! Claims: exact placements that are kept for gangs while their capacity is being freed.
+//!
+//! Whatever is free of a claim is withheld from all others, the oldest claim first. So it makes no difference in which
+//! order victims end and frames arrive. Once all of it is free, the gang is bound there, whatever has become of the
+//! entitlements. A claim is dropped if its gang or its nodes are gone, or if its capacity is not coming after all.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use protocol::control::GroupPlacement;
+use protocol::ids::{Uid, UnixMs};
+use protocol::placement::members;
+use protocol::workload::GroupNeed;
+
+use super::SchedulingPass;
+use super::candidates::Place;
+use super::fleet_usage::is_usable;
+use super::models::Allowed;
+use super::request::PlacementRequest;
+use super::reservations::ReservationAccess;
+use super::room::View;
+use crate::lifecycle::Phase;
+use crate::placement::clusters::{TargetCluster, TargetClusters};
+use crate::placement::evaluation::evaluate_on;
+use crate::placement::filters::Members;
+use crate::placement::fit::GroupAssignment;
+use crate::placement::free_capacity::FreeCapacity;
+use crate::placement::free_resources::FreeResources;
+use crate::placement::price::affordable_gangs;
+use crate::state::planner_memory::Claim;
+use crate::state::recently_ended::SETTLING_MS;
+use crate::state::usage::{holds, total};
+use crate::state::{Attempt, State, Workload};
+
+/// The free capacity of one node that is withheld for members of a claim.
+struct Withheld {
+    row: u32,
+    pods: Option<Arc<Members>>,
+    members: i64,
+    free: FreeResources,
+}
+
+/// A claim during a plan.
+pub(super) struct ActiveClaim<'a> {
+    pub(super) gang: &'a Workload,
+    pub(super) stored: Arc<Claim>,
+    /// The index of its cluster.
+    pub(super) cluster: usize,
+    withheld: Vec<Withheld>,
+}
+
+impl ActiveClaim<'_> {
+    fn withhold(&mut self, target: &mut TargetCluster<'_>) {
+        let rows = target.node_rows();
+        self.withheld.clear();
+        for group in &self.stored.placement {
+            let pods = target.members_of(self.gang, &group.group);
+            for (row, members) in group.nodes.iter().filter_map(|share| Some((*rows.get(&share.node)?, share.members)))
+            {
+                let mut rest = target.free_capacity.on_node(row).clone();
+                let free = rest.withhold(&group.each, members.into());
+                target.free_capacity.set_for(pods.as_ref(), row, members.into(), rest);
+                self.withheld.push(Withheld { row, pods: pods.clone(), members: members.into(), free });
+            }
+        }
+    }
+
+    /// Adds the withheld capacity to that of its cluster.
+    pub(super) fn put_back(&self, capacity: &mut FreeCapacity) {
+        for Withheld { row, pods, members, free } in &self.withheld {
+            let mut all = capacity.on_node(*row).clone();
+            all.put_back(free);
+            capacity.set_for(pods.as_ref(), *row, -members, all);
+        }
+    }
+
+    /// Returns true if it keeps GPUs idle.
+    pub(super) fn withholds_gpus(&self) -> bool {
+        self.withheld.iter().any(|withheld| withheld.free.all.gpu_milli > 0)
+    }
+}
+
+/// The claims of a plan.
+#[derive(Default)]
+pub(super) struct ActiveClaims<'a> {
+    /// By age.
+    all: BTreeMap<usize, ActiveClaim<'a>>,
+    ages: BTreeMap<Uid, usize>,
+    /// How many were added or removed.
+    pub(super) changes: usize,
+}
+
+impl<'a> ActiveClaims<'a> {
+    pub(super) fn of(&self, gang: Uid) -> Option<&ActiveClaim<'a>> {
+        self.all.get(self.ages.get(&gang)?)
+    }
+
+    /// Returns all, the oldest first.
+    pub(super) fn iter(&self) -> impl Iterator<Item = &ActiveClaim<'a>> {
+        self.all.values()
+    }
+
+    /// Notes whether the ending attempts free enough for a claim. Returns when it is dropped if they don't: the
+    /// record of an end may be deleted before a frame shows it.
+    pub(super) fn verify(&mut self, gang: Uid, is_covered: bool, now: UnixMs) -> Option<UnixMs> {
+        let stored = &mut self.all.get_mut(self.ages.get(&gang)?)?.stored;
+        if is_covered == stored.doubted_since.is_some() {
+            Arc::make_mut(stored).doubted_since = (!is_covered).then_some(now);
+        }
+        stored.doubted_since.map(|since| UnixMs(since.0.saturating_add(SETTLING_MS)))
+    }
+
+    /// Shows the withheld capacity as free again, for explanations.
+    pub(super) fn put_all_back(&self, targets: &mut TargetClusters<'_>) {
+        self.iter().for_each(|claim| claim.put_back(&mut targets.at_mut(claim.cluster).free_capacity));
+    }
+
+    pub(super) fn to_remember(&self) -> Vec<Arc<Claim>> {
+        self.iter().map(|claim| Arc::clone(&claim.stored)).collect()
+    }
+}
+
+impl<'a> SchedulingPass<'a> {
+    /// Binds the gangs whose claims are free, and withholds capacity for the others.
+    pub(super) fn restore_claims(&mut self) {
+        let memory = self.memory;
+        let mut waiting = vec![];
+        for stored in &memory.claims {
+            let Some(mut claim) = self.restore_claim(stored) else { continue };
+            claim.withhold(self.placer.targets.at_mut(claim.cluster));
+            waiting.push(claim);
+        }
+        // Only now do they count against limits, which their own pools' victims may still fill.
+        waiting.into_iter().for_each(|claim| self.count_claim(claim));
+        self.start_claimants_elsewhere(false);
+        if self.claims.iter().any(|claim| self.review.covers(claim.cluster)) {
+            self.survey_window();
+        }
+    }
+
+    /// Returns a claim if it still has to wait.
+    fn restore_claim(&mut self, stored: &Arc<Claim>) -> Option<ActiveClaim<'a>> {
+        let state = self.context.state;
+        let gang = state.workload_by_uid(stored.uid).filter(|gang| gang.next_attempt() == stored.attempt)?;
+        let cluster = self.placer.targets.index_of(&stored.cluster)?;
+        let target =
+            Some(self.placer.targets.at_mut(cluster)).filter(|target| is_usable(target) && target.is_fresh())?;
+        let assignments = assignments(target, &stored.placement)?;
+        if was_refused(state, stored) {
+            return None;
+        }
+        if gang.phase == Phase::Queued {
+            let request = self.request_of(gang)?;
+            let target = self.placer.targets.at(cluster);
+            if !request.permits(target) || !suits(target, &request, &stored.placement) {
+                return None;
+            }
+            if is_free(target, &stored.placement, &assignments) && !self.is_cut_short() {
+                // A limit or a pod rule may still wait for a victim on another node.
+                let is_overdue = self.context.now.0.saturating_sub(stored.until.0) > SETTLING_MS
+                    && stored
+                        .last
+                        .and_then(|uid| state.workload_by_uid(uid)?.live_attempt()?.ending().next())
+                        .is_none();
+                if self.bind_claim(&request, stored, cluster, assignments) || is_overdue {
+                    return None;
+                }
+            }
+        } else if gang.cancel_requested || !gang.live_attempt().is_some_and(Attempt::is_preempted) {
+            // Only a workload that is being moved has a claim before it is queued.
+            return None;
+        }
+        let mut stored = Arc::clone(stored);
+        if !stored.unconfirmed.is_empty() {
+            Arc::make_mut(&mut stored).unconfirmed = vec![];
+        }
+        Some(ActiveClaim { gang, stored, cluster, withheld: vec![] })
+    }
+
+    fn bind_claim(
+        &mut self,
+        request: &PlacementRequest<'a>,
+        claim: &Claim,
+        cluster: usize,
+        assignments: Vec<GroupAssignment>,
+    ) -> bool {
+        let held = holds(&claim.placement);
+        let pool = &request.class.pool;
+        if self
+            .ledger
+            .over_limit(pool, &held)
+            .or_else(|| self.ledger.over_reservation(pool, &held, request.admission))
+            .is_some()
+        {
+            return false;
+        }
+        let target = self.placer.targets.at_mut(cluster);
+        let found = evaluate_on(target, &self.placer.waste_model, &request.requirements, &request.gang, assignments);
+        let Some(best) = found else { return false };
+        let evaluations = self.evaluate_clusters(request, &request.gang, &ReservationAccess::All);
+        let allowed = Allowed { gang: request.gang.to_vec(), denied: vec![] };
+        self.bind(request, Place { best, allowed, evaluations, bypassed: claim.bypassed.clone() });
+        true
+    }
+
+    /// Binds the gangs with or without victims that fit now, although their claims are not free yet.
+    pub(super) fn start_claimants_elsewhere(&mut self, with_victims: bool) {
+        let is_due =
+            |claim: &ActiveClaim<'_>| claim.stored.has_victims == with_victims && claim.stored.unconfirmed.is_empty();
+        let due = self.claims.all.iter().filter(|(_, claim)| is_due(claim));
+        let due: Vec<_> = due.map(|(age, claim)| (*age, claim.gang, claim.withholds_gpus())).collect();
+        for (age, gang, withholds_gpus) in due {
+            let Some(request) = self.request_of(gang).filter(|_| !self.is_cut_short()) else { continue };
+            let version = self.decisions();
+            let room = self.rooms.of((request.class, request.position), &mut self.placer.targets, View::Free, version);
+            if !withholds_gpus && !room.may_hold(request.class) {
+                continue;
+            }
+            let Some(mut claim) = self.take_claim(gang.uid) else { continue };
+            // Its pool must stay within its entitlement until this plan's preemptions are applied.
+            let admission = if self.preemptions.is_empty() { request.admission.borrowing() } else { request.admission };
+            if self.avoiding(&request, |pass| pass.place(&request, admission)).is_err() {
+                claim.withhold(self.placer.targets.at_mut(claim.cluster));
+                self.insert_claim(age, claim);
+            }
+        }
+    }
+
+    /// Adds a new claim.
+    pub(super) fn add_claim(&mut self, gang: &'a Workload, cluster: usize, stored: Claim) {
+        let target = self.placer.targets.at_mut(cluster);
+        if let Some(survey) = self.review.surveys.get_mut(&cluster) {
+            survey.occupy(target, gang, &stored.placement);
+        }
+        let mut claim = ActiveClaim { gang, stored: Arc::new(stored), cluster, withheld: vec![] };
+        claim.withhold(target);
+        self.count_claim(claim);
+    }
+
+    /// Drops a claim. The gangs that have had their turn can use its capacity in the next plan.
+    pub(super) fn drop_claim(&mut self, gang: Uid) {
+        self.take_claim(gang);
+        self.claims.changes += 1;
+        self.plan_again_at(self.context.now);
+    }
+
+    fn count_claim(&mut self, claim: ActiveClaim<'a>) {
+        self.users.serve(claim.gang, total(&claim.stored.placement));
+        self.contended.insert(claim.cluster);
+        self.claims.changes += 1;
+        self.insert_claim(self.claims.changes, claim);
+    }
+
+    fn insert_claim(&mut self, age: usize, claim: ActiveClaim<'a>) {
+        self.ledger.claim(claim.gang, &holds(&claim.stored.placement));
+        self.claims.ages.insert(claim.gang.uid, age);
+        self.claims.all.insert(age, claim);
+    }
+
+    fn take_claim(&mut self, gang: Uid) -> Option<ActiveClaim<'a>> {
+        let claim = self.claims.all.remove(&self.claims.ages.remove(&gang)?)?;
+        claim.put_back(&mut self.placer.targets.at_mut(claim.cluster).free_capacity);
+        self.ledger.unclaim(claim.gang, &holds(&claim.stored.placement));
+        Some(claim)
+    }
+}
+
+/// Returns true if a victim of a new claim runs on as before, so that its preemption was not applied.
+fn was_refused(state: &State, claim: &Claim) -> bool {
+    claim.unconfirmed.iter().any(|(victim, sized_by)| {
+        let live = state.workload_by_uid(*victim).and_then(Workload::live_attempt);
+        live.is_some_and(|attempt| attempt.stop.is_none() && attempt.sized_by() == *sized_by)
+    })
+}
+
+/// Returns the rows of a placement, or `None` if a node accepts no members or has other GPUs now.
+fn assignments(target: &mut TargetCluster<'_>, placement: &[GroupPlacement]) -> Option<Vec<GroupAssignment>> {
+    let rows = target.node_rows();
+    let assignment = |group: &GroupPlacement| {
+        let has_model =
+            |row: &&u32| group.sku.is_none() || target.node(**row).is_some_and(|node| node.sku == group.sku);
+        let nodes =
+            group.nodes.iter().map(|share| Some((*rows.get(&share.node).filter(has_model)?, share.members.into())));
+        Some(GroupAssignment {
+            sku: target.models().index_of(group.sku.as_ref()),
+            nodes: nodes.collect::<Option<_>>()?,
+        })
+    };
+    placement.iter().map(assignment).collect()
+}
+
+/// Returns false if a workload or a price has changed so that a placement is no longer right.
+fn suits(target: &TargetCluster<'_>, request: &PlacementRequest<'_>, placement: &[GroupPlacement]) -> bool {
+    let is_same = |(need, group): (&GroupNeed, &GroupPlacement)| {
+        (&need.name, need.each, need.count) == (&group.group, group.each, members(group))
+            && group.sku.as_ref().is_none_or(|sku| need.accepts(sku))
+    };
+    let forms = affordable_gangs(target, &request.workload.spec, &request.gang);
+    forms.iter().any(|gang| gang.len() == placement.len() && gang.iter().zip(placement).all(is_same))
+}
+
+/// Returns true if each group alone fits on its nodes.
+fn is_free(target: &TargetCluster<'_>, placement: &[GroupPlacement], assignments: &[GroupAssignment]) -> bool {
+    placement.iter().zip(assignments).all(|(group, assignment)| {
+        assignment
+            .nodes
+            .iter()
+            .all(|(row, members)| target.free_capacity.on_node(*row).members(&group.each) >= *members)
+    })
+}

@@ -1,0 +1,308 @@
+//! A cluster as it will be once its ending attempts are gone and its claims are bound, with what could be preempted
+//! beyond that.
+//!
+//! The log and the frames learn of an end at different times, and no frame says which ends it includes. So all
+//! recent and pending ends are added to the free capacity, but a node never gets more than the staying attempts leave.
+
+use std::sync::Arc;
+
+use protocol::control::GroupPlacement;
+use protocol::ids::{Uid, UnixMs};
+use protocol::resources::Resources;
+
+use super::fleet_usage::is_usable;
+use super::victims::{Candidates, Kind};
+use super::{PlanContext, SchedulingPass};
+use crate::capacity::NodeCapacity;
+use crate::lifecycle::Phase;
+use crate::placement::clusters::TargetCluster;
+use crate::placement::fit::packing_order;
+use crate::placement::free_capacity::{FreeCapacity, NewNode};
+use crate::placement::free_resources::{DEVICE, FreeResources};
+use crate::placement::plan_cache::{NodeRows, free_after_attempts};
+use crate::quota::ledger::{Ledger, NOTHING};
+use crate::state::{Attempt, Workload};
+
+/// How long after its grace period an attempt is still expected to end, in ms. Then others are preempted instead.
+const OVERDUE_MS: u64 = 300_000;
+
+/// The attempts on one node.
+#[derive(Clone, Copy, Default)]
+struct NodeUse {
+    /// The requests of the members that stay, and how many of these have a share of a GPU.
+    staying: Resources,
+    shares: u64,
+    /// The last pending end, and its workload.
+    last_end: Option<(UnixMs, Uid)>,
+    is_unsettled: bool,
+}
+
+pub(super) fn is_share(each: &Resources) -> bool {
+    (1..DEVICE).contains(&each.gpu_milli)
+}
+
+impl NodeUse {
+    fn add(&mut self, each: &Resources, members: u64) {
+        self.staying += each.times(members);
+        self.shares += if is_share(each) { members } else { 0 };
+    }
+
+    fn remove(&mut self, each: &Resources, members: u64) {
+        self.staying = self.staying.saturating_sub(&each.times(members));
+        self.shares = self.shares.saturating_sub(if is_share(each) { members } else { 0 });
+    }
+
+    /// Returns what the staying members leave of a node.
+    fn rest(&self, node: &NodeCapacity) -> Resources {
+        FreeResources::after_attempts(node).all.saturating_sub(&self.staying)
+    }
+
+    /// Frees the capacity of members that don't count as staying.
+    fn release(&self, node: &NodeCapacity, free: &mut FreeResources, each: &Resources, members: u64) {
+        let rest = self.rest(node);
+        free.give_up_to(each, members, &rest);
+        // On which device a share was is unknown, so shared devices become whole only with a node's last share.
+        if is_share(each) && self.shares == 0 {
+            free.all.gpu_milli = rest.gpu_milli.max(free.devices() * DEVICE);
+            free.shares.clear();
+        }
+    }
+}
+
+pub(super) struct Survey<'a> {
+    /// The capacity that will be free.
+    pub(super) outlook: FreeCapacity,
+    /// The same with all cpu and memory, and the GPUs of pools that exceed their entitlements. `None` without pools.
+    pub(super) reclaimable: Option<FreeCapacity>,
+    pub(super) candidates: Candidates<'a>,
+    pub(super) rows: Arc<NodeRows>,
+    nodes: &'a [NodeCapacity],
+    uses: Vec<NodeUse>,
+}
+
+/// Returns the rows of a group's open nodes, each with its number of members.
+pub(super) fn on_rows<'g>(rows: &'g NodeRows, group: &'g GroupPlacement) -> impl Iterator<Item = (u32, u64)> + 'g {
+    group.nodes.iter().filter_map(|share| Some((*rows.get(&share.node)?, u64::from(share.members))))
+}
+
+impl<'a> SchedulingPass<'a> {
+    pub(super) fn survey_window(&mut self) {
+        if !std::mem::replace(&mut self.review.is_surveyed, true) {
+            self.review.window.clone().for_each(|cluster| self.survey(cluster));
+        }
+    }
+
+    /// Surveys all clusters. Returns false if that adds none.
+    pub(super) fn survey_fleet(&mut self) -> bool {
+        let before = self.review.surveys.len();
+        (0..self.placer.targets.len()).for_each(|cluster| self.survey(cluster));
+        self.review.surveys.len() > before
+    }
+
+    /// Surveys a cluster if its capacity is known, and verifies its claims.
+    pub(super) fn survey(&mut self, cluster: usize) {
+        let PlanContext { state, now } = self.context;
+        let target = self.placer.targets.at_mut(cluster);
+        if self.review.surveys.contains_key(&cluster) || !is_usable(target) || !target.is_fresh() {
+            return;
+        }
+        self.review.charge_survey(state, target);
+        let mut survey = Survey {
+            outlook: target.free_capacity.unranked_copy(),
+            reclaimable: None,
+            candidates: Candidates::default(),
+            rows: target.node_rows(),
+            nodes: target.nodes(),
+            uses: vec![NodeUse::default(); target.nodes().len()],
+        };
+        let mut claims = vec![];
+        for claim in self.claims.iter().filter(|claim| claim.cluster == cluster) {
+            claim.put_back(&mut survey.outlook);
+            claims.push((claim.gang, Arc::clone(&claim.stored)));
+        }
+        for binding in self.bindings.iter().filter(|binding| binding.cluster == target.cluster.info.name) {
+            binding.placement.iter().for_each(|group| survey.count_staying(group, true));
+        }
+        survey.add_attempts(target, self.context);
+        for (gang, claim) in claims {
+            let target = self.placer.targets.at(cluster);
+            let is_covered = survey.occupy(target, gang, &claim.placement);
+            match self.claims.verify(gang.uid, is_covered, now) {
+                None if gang.phase == Phase::Queued => {
+                    survey.candidates.add_claim(state, &survey.rows, gang, &claim.placement)
+                }
+                None => {}
+                Some(deadline) if deadline <= now => self.drop_claim(gang.uid),
+                Some(deadline) => self.plan_again_at(deadline),
+            }
+        }
+        survey.candidates.index(survey.nodes.len());
+        survey.reclaimable = (!state.pools.is_unconfigured()).then(|| survey.without_borrowers(&self.ledger));
+        self.review.surveys.insert(cluster, survey);
+    }
+}
+
+impl<'a> Survey<'a> {
+    fn add_attempts(&mut self, target: &TargetCluster<'a>, context: PlanContext<'a>) {
+        let PlanContext { state, now } = context;
+        let mut ending = vec![];
+        for (workload, attempt) in target.live() {
+            attempt.held().for_each(|group| self.count_staying(group, false));
+            self.candidates.add_attempt(target, &self.rows, workload, attempt, context);
+            ending.extend(expected_exit(workload, attempt, now).map(|end| (workload, attempt, end)));
+        }
+        for (workload, attempt, end) in ending {
+            self.vacate(target, workload, attempt.ending(), Some(end));
+        }
+        let framed_at = UnixMs(now.0.saturating_sub(target.frame.map_or(0, |frame| frame.age_ms)));
+        let rows = Arc::clone(&self.rows);
+        for (workload, attempt) in
+            state.recently_ended(framed_at).filter(|(_, gone)| gone.cluster == target.cluster.info.name)
+        {
+            if attempt.ended_at.is_some() {
+                for group in attempt.held() {
+                    on_rows(&rows, group).for_each(|(row, members)| self.add_recent_end(row, &group.each, members));
+                }
+                continue;
+            }
+            // The nodes of members that have left an elastic attempt are not recorded.
+            for group in workload.elastic_groups(attempt) {
+                rows.values().for_each(|row| self.add_recent_end(*row, &group.placement.each, group.growth.into()));
+            }
+        }
+    }
+
+    fn count_staying(&mut self, group: &GroupPlacement, is_new: bool) {
+        for (row, members) in on_rows(&self.rows, group) {
+            self.uses[row as usize].add(&group.each, members);
+            self.uses[row as usize].is_unsettled |= is_new;
+        }
+    }
+
+    fn add_recent_end(&mut self, row: u32, each: &Resources, members: u64) {
+        let node = &self.nodes[row as usize];
+        let used = &mut self.uses[row as usize];
+        let mut free = self.outlook.on_node(row).clone();
+        // Frames don't tell the cpu and memory of other pods from ours, but its GPUs show whether an end is included.
+        if each.gpu_milli > 0 && used.rest(node).gpu_milli <= free.all.gpu_milli {
+            return;
+        }
+        used.release(node, &mut free, each, members);
+        if free.all != self.outlook.on_node(row).all {
+            used.is_unsettled = true;
+            self.outlook.set_for(None, row, 0, free);
+        }
+    }
+
+    /// Frees the capacity of members that will be gone by `end`, or of a claim.
+    pub(super) fn vacate<'g>(
+        &mut self,
+        target: &TargetCluster<'_>,
+        workload: &Workload,
+        groups: impl IntoIterator<Item = &'g GroupPlacement>,
+        end: Option<UnixMs>,
+    ) {
+        for group in groups {
+            let pods = target.members_of(workload, &group.group);
+            for (row, members) in on_rows(&self.rows, group) {
+                let free = self.free_after(row, self.outlook.on_node(row), [(group.each, members)]);
+                self.outlook.set_for(pods.as_ref(), row, -members.cast_signed(), free);
+                let used = &mut self.uses[row as usize];
+                used.remove(&group.each, members);
+                used.last_end = used.last_end.max(end.map(|end| (end, workload.uid)));
+            }
+        }
+    }
+
+    /// Takes the capacity of a binding or a claim. Returns false if some of it will not be free.
+    pub(super) fn occupy(
+        &mut self,
+        target: &TargetCluster<'_>,
+        workload: &Workload,
+        placement: &[GroupPlacement],
+    ) -> bool {
+        let mut fits = true;
+        for index in packing_order(placement.iter().map(|group| group.each)) {
+            let group = &placement[index];
+            self.count_staying(group, true);
+            let pods = target.members_of(workload, &group.group);
+            for (row, members) in on_rows(&self.rows, group) {
+                let mut free = self.outlook.on_node(row).clone();
+                fits &= free.members(&group.each) >= members;
+                free.take_at_most(&group.each, members);
+                self.outlook.set_for(pods.as_ref(), row, members.cast_signed(), free);
+            }
+        }
+        fits
+    }
+
+    /// Returns what is free on a node without some of its staying members, if `before` is free with them.
+    pub(super) fn free_after(
+        &self,
+        row: u32,
+        before: &FreeResources,
+        gone: impl IntoIterator<Item = (Resources, u64)>,
+    ) -> FreeResources {
+        let mut used = self.uses[row as usize];
+        let mut free = before.clone();
+        for (each, members) in gone {
+            used.remove(&each, members);
+            used.release(&self.nodes[row as usize], &mut free, &each, members);
+        }
+        free
+    }
+
+    /// Returns the last pending end on a node, and its workload.
+    pub(super) fn last_end(&self, row: u32) -> Option<(UnixMs, Uid)> {
+        self.uses[row as usize].last_end
+    }
+
+    /// Returns true if some of a node's capacity is neither free now nor held by a live attempt.
+    pub(super) fn is_unsettled(&self, row: u32) -> bool {
+        self.uses[row as usize].is_unsettled
+    }
+
+    /// Returns the GPUs that will be free, in thousandths.
+    pub(super) fn free_gpus(&self) -> u64 {
+        self.outlook.by_node().map(|(_, free)| free.gpu_milli).sum()
+    }
+
+    fn without_borrowers(&self, ledger: &Ledger<'_>) -> FreeCapacity {
+        let pools = &self.candidates.pools;
+        let borrows: Vec<bool> = pools
+            .iter()
+            .map(|pool| ledger.divided.iter().any(|resource| ledger.excess(pool.name, resource, &NOTHING).is_some()))
+            .collect();
+        let nodes = (0u32..).zip(self.nodes).map(|(row, node)| {
+            let borrowed = self
+                .candidates
+                .on_node(row)
+                .filter(|(candidate, _)| borrows[candidate.pool] && candidate.kind != Kind::Claim);
+            let free = free_after_attempts(node).map(|whole| {
+                let free = self.free_after(
+                    row,
+                    self.outlook.on_node(row),
+                    borrowed.map(|(_, share)| (share.each, share.members)),
+                );
+                FreeResources {
+                    all: Resources { gpu_milli: free.all.gpu_milli, ..whole.all },
+                    shares: free.shares,
+                    ..whole
+                }
+            });
+            NewNode { sku: self.outlook.sku(row), profile: self.outlook.profile(row), free, activity: 0 }
+        });
+        FreeCapacity::new(nodes)
+    }
+}
+
+/// Returns by when the ending members of an attempt will be gone, if it has any and they are not long overdue.
+fn expected_exit(workload: &Workload, attempt: &Attempt, now: UnixMs) -> Option<UnixMs> {
+    let end = |not_before| match attempt.stop {
+        Some(_) => workload.stopped_by(attempt, not_before),
+        None => workload.shrunk_by(attempt, not_before),
+    };
+    let long_ago = UnixMs(now.0.saturating_sub(OVERDUE_MS));
+    let is_overdue = || now.0 > OVERDUE_MS && end(long_ago) == long_ago;
+    (attempt.ending().next().is_some() && !attempt.is_unconfirmed() && !is_overdue()).then(|| end(now))
+}

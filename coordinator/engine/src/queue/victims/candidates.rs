@@ -1,0 +1,279 @@
+//! Possible victims in a cluster, and the cost of their loss.
+//!
+//! The cheapest are those whose GPUs are measured to be idle; then those with a low priority, the most attained
+//! service (if their pool serves the least served first), little unsaved work and time to save it, and a late
+//! submission.
+
+use std::borrow::Cow;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use protocol::control::{GroupPlacement, NodeShare};
+use protocol::ids::{PoolName, Uid, UnixMs};
+use protocol::placement::add;
+use protocol::pool::QueueOrder;
+use protocol::resources::Resources;
+use protocol::workload::Preemptible;
+use smallvec::SmallVec;
+
+use super::Pick;
+use crate::activity::is_idle_on;
+use crate::capacity::IDLE_AFTER_MS;
+use crate::lifecycle::{LifecycleEvent, Phase};
+use crate::placement::clusters::TargetCluster;
+use crate::placement::plan_cache::NodeRows;
+use crate::queue::PlanContext;
+use crate::queue::survey::{is_share, on_rows};
+use crate::state::attained_service::{size, step};
+use crate::state::usage::total;
+use crate::state::{Attempt, State, Workload};
+
+/// What a victim gives up, the least harmful first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::queue) enum Kind {
+    /// The claim of a queued gang.
+    Claim,
+    /// One member beyond the minimum of an elastic attempt.
+    Member,
+    Attempt,
+}
+
+/// The cost of a preemption. The least is preempted first.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Cost {
+    is_busy: bool,
+    priority: i32,
+    /// The workload's attained service, in pools that serve the least served first: those that had most go first.
+    attained: Reverse<u64>,
+    /// Work that may not be saved, and the time that saving takes: thousandths of a GPU times ms, or of a core for
+    /// workloads without GPUs.
+    pub(super) work: u64,
+    order: Reverse<u64>,
+}
+
+/// Equal members on one node.
+#[derive(Clone, Copy)]
+pub(in crate::queue) struct Share {
+    pub(super) row: u32,
+    pub(in crate::queue) each: Resources,
+    pub(in crate::queue) members: u64,
+}
+
+/// Something that may be preempted.
+pub(in crate::queue) struct Candidate<'a> {
+    pub(super) index: usize,
+    pub(super) workload: &'a Workload,
+    pub(in crate::queue) kind: Kind,
+    /// The index of its pool.
+    pub(in crate::queue) pool: usize,
+    pub(super) members: Cow<'a, [GroupPlacement]>,
+    pub(super) shares: SmallVec<[Share; 1]>,
+    pub(super) total: Resources,
+    pub(super) cost: Cost,
+    /// The end of its minimum run time, if that is still to come.
+    pub(super) protected_until: Option<UnixMs>,
+    /// Whether it is a victim of another gang of this plan.
+    pub(super) is_taken: bool,
+}
+
+/// A summary of one pool's candidates.
+pub(in crate::queue) struct PoolCandidates<'a> {
+    pub(in crate::queue) name: &'a PoolName,
+    pub(super) indices: Vec<usize>,
+    is_least_served: bool,
+    has_min_run_time: bool,
+    /// The GPUs of all of them, and of the largest, in thousandths.
+    pub(in crate::queue) gpus: u64,
+    pub(in crate::queue) largest: u64,
+    pub(in crate::queue) has_members: bool,
+    /// Whether any has a share of a GPU.
+    pub(in crate::queue) has_shares: bool,
+    /// The lowest priority of its claims, and of its attempts.
+    pub(in crate::queue) lowest_claim: i32,
+    pub(in crate::queue) lowest_attempt: i32,
+    /// The highest step of attained service, if the pool goes by that.
+    pub(in crate::queue) longest: u64,
+}
+
+/// The candidates in one cluster.
+#[derive(Default)]
+pub(in crate::queue) struct Candidates<'a> {
+    /// The cheapest first.
+    pub(super) all: Vec<Candidate<'a>>,
+    pub(in crate::queue) pools: Vec<PoolCandidates<'a>>,
+    pool_indices: BTreeMap<&'a PoolName, usize>,
+    /// By row: the indices of a candidate and of its share.
+    by_node: Vec<SmallVec<[(u32, u32); 4]>>,
+    /// The backfills, by the gang that they have bypassed.
+    pub(super) backfills: BTreeMap<Uid, BTreeSet<usize>>,
+    /// The members that other gangs of this plan have taken from elastic attempts, or all if the attempt ends.
+    pub(super) removed: BTreeMap<Uid, Vec<GroupPlacement>>,
+}
+
+impl<'a> Candidates<'a> {
+    /// Adds an attempt if it is preemptible, and each member that it could give up. Together these may be more than
+    /// its extra members: a selection keeps the minimum.
+    pub(in crate::queue) fn add_attempt(
+        &mut self,
+        target: &TargetCluster<'_>,
+        rows: &NodeRows,
+        workload: &'a Workload,
+        attempt: &'a Attempt,
+        context: PlanContext<'_>,
+    ) {
+        let PlanContext { state, now } = context;
+        if attempt.stop.is_some() {
+            return;
+        }
+        let mut add = |kind, members, since: Option<UnixMs>| {
+            let mut candidate = self.candidate(state, rows, workload, kind, members);
+            let pool = &self.pools[candidate.pool];
+            let ran = since.map_or(0, |since| now.0.saturating_sub(since.0));
+            let is_idle = ran >= IDLE_AFTER_MS && is_idle(target, &candidate, attempt);
+            let unsaved = workload.spec.checkpoint_interval.map_or(ran, |interval| interval.0.min(ran));
+            let lost_ms =
+                workload.time_to_save(attempt, &candidate.members).0.saturating_add(if is_idle { 0 } else { unsaved });
+            candidate.cost.is_busy = !is_idle;
+            candidate.cost.work = size(&candidate.members).saturating_mul(lost_ms);
+            if pool.is_least_served {
+                candidate.cost.attained = Reverse(step(workload.length(now)));
+            }
+            if pool.has_min_run_time && kind == Kind::Attempt {
+                candidate.protected_until = state.protected_until(workload, attempt).filter(|until| *until > now);
+            }
+            self.all.push(candidate);
+        };
+        for group in workload.elastic_groups(attempt).filter(|_| workload.phase == Phase::Running) {
+            let GroupPlacement { group: name, each, sku, nodes } = group.placement;
+            for share in nodes {
+                let nodes = vec![NodeShare { members: 1, ..share.clone() }];
+                let one = GroupPlacement { group: name.clone(), each: *each, sku: sku.clone(), nodes };
+                (0..share.members.min(group.extra))
+                    .for_each(|_| add(Kind::Member, vec![one.clone()].into(), attempt.sized_at()));
+            }
+        }
+        if workload.spec.preemptible == Preemptible::Yes && workload.phase.after(LifecycleEvent::Preempt).is_some() {
+            add(Kind::Attempt, Cow::Borrowed(&attempt.placement[..]), attempt.running_at);
+        }
+    }
+
+    pub(in crate::queue) fn add_claim(
+        &mut self,
+        state: &State,
+        rows: &NodeRows,
+        gang: &'a Workload,
+        placement: &[GroupPlacement],
+    ) {
+        let candidate = self.candidate(state, rows, gang, Kind::Claim, placement.to_vec().into());
+        self.all.push(candidate);
+    }
+
+    /// Returns a candidate that loses no work.
+    fn candidate(
+        &mut self,
+        state: &State,
+        rows: &NodeRows,
+        workload: &'a Workload,
+        kind: Kind,
+        members: Cow<'a, [GroupPlacement]>,
+    ) -> Candidate<'a> {
+        let name = &workload.pool;
+        let pool = *self.pool_indices.entry(name).or_insert_with(|| {
+            self.pools.push(PoolCandidates {
+                name,
+                indices: vec![],
+                is_least_served: state.pools.spec(name).is_some_and(|spec| spec.order == QueueOrder::LeastServed),
+                has_min_run_time: state.pools.min_run_time(name).0 > 0,
+                gpus: 0,
+                largest: 0,
+                has_members: false,
+                has_shares: false,
+                lowest_claim: i32::MAX,
+                lowest_attempt: i32::MAX,
+                longest: 0,
+            });
+            self.pools.len() - 1
+        });
+        let shares = members
+            .iter()
+            .flat_map(|group| on_rows(rows, group).map(|(row, members)| Share { row, each: group.each, members }));
+        Candidate {
+            index: 0,
+            workload,
+            kind,
+            pool,
+            shares: shares.collect(),
+            total: total(&*members),
+            members,
+            cost: Cost { priority: workload.spec.priority, order: Reverse(workload.order), ..Cost::default() },
+            protected_until: None,
+            is_taken: false,
+        }
+    }
+
+    /// Sorts and indexes the candidates once all are added.
+    pub(in crate::queue) fn index(&mut self, nodes: usize) {
+        self.all.sort_by_cached_key(|candidate| (candidate.protected_until, candidate.kind, candidate.cost));
+        self.by_node = vec![SmallVec::new(); nodes];
+        for (index, candidate) in self.all.iter_mut().enumerate() {
+            candidate.index = index;
+            for (share, Share { row, .. }) in (0..).zip(&candidate.shares) {
+                self.by_node[*row as usize].push((index as u32, share));
+            }
+            for holder in candidate.workload.live_attempt().into_iter().flat_map(|attempt| &attempt.decision.bypassed) {
+                self.backfills.entry(holder.uid).or_default().insert(index);
+            }
+            let pool = &mut self.pools[candidate.pool];
+            pool.indices.push(index);
+            pool.has_shares |= candidate.members.iter().any(|group| is_share(&group.each));
+            pool.gpus += candidate.total.gpu_milli;
+            pool.largest = pool.largest.max(candidate.total.gpu_milli);
+            pool.longest = pool.longest.max(candidate.cost.attained.0);
+            match candidate.kind {
+                Kind::Claim => pool.lowest_claim = pool.lowest_claim.min(candidate.cost.priority),
+                Kind::Member => pool.has_members = true,
+                Kind::Attempt => pool.lowest_attempt = pool.lowest_attempt.min(candidate.cost.priority),
+            }
+        }
+    }
+
+    /// Returns the candidates on a node, once for each of their groups there.
+    pub(in crate::queue) fn on_node(&self, row: u32) -> impl Iterator<Item = (&Candidate<'a>, &Share)> {
+        self.by_node[row as usize].iter().map(|(index, share)| {
+            let candidate = &self.all[*index as usize];
+            (candidate, &candidate.shares[*share as usize])
+        })
+    }
+
+    pub(in crate::queue) fn of_pool(&self, pool: &PoolName) -> Option<&PoolCandidates<'a>> {
+        self.pool_indices.get(pool).map(|index| &self.pools[*index])
+    }
+
+    pub(in crate::queue) fn have_bypassed(&self, gang: Uid) -> bool {
+        self.backfills.contains_key(&gang)
+    }
+
+    /// Keeps a victim from the other gangs of this plan.
+    pub(in crate::queue) fn skip(&mut self, pick: &Pick<'_>) {
+        self.all[pick.candidate].is_taken = true;
+    }
+
+    /// Notes that a victim is preempted.
+    pub(in crate::queue) fn take(&mut self, pick: &Pick<'_>) {
+        self.skip(pick);
+        if pick.workload.spec.elastic().next().is_some() {
+            add(self.removed.entry(pick.workload.uid).or_default(), &pick.members);
+        }
+    }
+}
+
+/// Returns whether a candidate has GPUs, and all of them are measured to be idle.
+fn is_idle(target: &TargetCluster<'_>, candidate: &Candidate<'_>, attempt: &Attempt) -> bool {
+    let Some(frame) = target.frame else { return false };
+    let is_quiet = |share: &&Share| {
+        target.node(share.row).is_some_and(|node| is_idle_on(frame, node, candidate.workload, attempt))
+    };
+    let on_gpus = candidate.shares.iter().filter(|share| share.each.gpu_milli > 0);
+    let idle: u64 = on_gpus.take_while(is_quiet).map(|share| share.each.gpu_milli * share.members).sum();
+    idle > 0 && idle == candidate.total.gpu_milli
+}

@@ -1,0 +1,20 @@
+//! The search for a cheap set of victims that lets a gang start in a cluster.
+//!
+//! | Module | Content |
+//! |---|---|
+//! | `candidates` | what could be preempted, and the cost of each loss |
+//! | `scope` | which of that one gang may take, in which order |
+//! | `selection` | a set of victims that the rights to preempt allow together |
+//! | `trial` | the capacity that such a set frees |
+//! | `search` | the greedy search over nodes |
+
+mod candidates;
+mod scope;
+mod search;
+mod selection;
+mod trial;
+
+pub(super) use candidates::{Candidates, Kind};
+pub(super) use scope::Scope;
+pub(super) use search::{Failure, Query, VictimSet};
+pub(super) use selection::Pick;

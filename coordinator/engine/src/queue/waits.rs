@@ -1,0 +1,236 @@
+//! Explains why workloads still wait after a pass. That looks at every node, so it is no part of the decisions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use protocol::ids::{PoolName, Uid};
+
+use super::SchedulingPass;
+use super::candidates::Miss;
+use super::models::Allowed;
+use super::order::Turn;
+use super::request::{ClassId, PlacementRequest};
+use super::reservations::ReservationAccess;
+use crate::placement::evaluation::{InfeasibleCluster, obstacles};
+use crate::placement::obstacles::is_permanent;
+use crate::quota::ledger::NOTHING;
+use crate::state::reasons::{
+    AwaitedEnd, Basis, Borrower, Candidate, Obstacle, QuotaBound, Reserved, Shortfall, WaitCause, WaitRule, Waiting,
+};
+use crate::state::usage::holds;
+use crate::state::{QueueEntry, QueueKey, Workload};
+
+/// The part of an explanation that the ordinary workloads of a class share.
+#[derive(Clone)]
+struct Reason {
+    cause: WaitCause,
+    candidates: Vec<Candidate>,
+    rule: Option<WaitRule>,
+}
+
+impl From<WaitCause> for Reason {
+    fn from(cause: WaitCause) -> Self {
+        Self { cause, candidates: vec![], rule: None }
+    }
+}
+
+impl<'a> SchedulingPass<'a> {
+    /// Explains the first waiting workloads of the queues. Nothing can be decided afterwards.
+    pub(crate) fn explain_queues(&mut self, most: usize) -> BTreeMap<Uid, Waiting> {
+        let state = self.context.state;
+        let mut explained = BTreeMap::new();
+        if most == 0 || self.is_cut_short() || self.placed.len() == state.queue_length() {
+            return explained;
+        }
+        self.claims.put_all_back(&mut self.placer.targets);
+        let borrowers = self.borrowers();
+        let mut pools: Vec<_> = state.indices.usage.iter().filter(|(_, usage)| !usage.queue.is_empty()).collect();
+        pools.sort_by_cached_key(|(pool, _)| Turn::of(state, &self.ledger, pool));
+        let mut known = BTreeMap::new();
+        for (place, entry) in pools.into_iter().flat_map(|(_, usage)| (1..).zip(usage.queue.values())) {
+            if explained.len() == most {
+                break;
+            }
+            if !self.placed.contains(&entry.uid) {
+                explained.insert(entry.uid, self.waiting(entry, place, &borrowers, &mut known));
+            }
+        }
+        explained
+    }
+
+    /// Runs the pass, and explains one workload. Returns `None` if it is not queued.
+    pub(crate) fn explain(mut self, workload: &Workload) -> Option<Waiting> {
+        let queue = &self.context.state.usage(&workload.pool)?.queue;
+        let position = QueueKey::of(workload);
+        let entry = queue.get(&position)?;
+        let place = queue.range(..=position).count() as u64;
+        self.focus = Some(entry);
+        self.review.cover_all();
+        self.run(usize::MAX);
+        self.claims.put_all_back(&mut self.placer.targets);
+        Some(self.waiting(entry, place, &self.borrowers(), &mut BTreeMap::new()))
+    }
+
+    fn waiting(
+        &mut self,
+        entry: &'a QueueEntry,
+        place: u64,
+        borrowers: &[Borrower],
+        known: &mut BTreeMap<ClassId, Reason>,
+    ) -> Waiting {
+        let pool = &entry.class.pool;
+        let has_claim = self.claims.of(entry.uid).is_some();
+        let is_ordinary = !has_claim && !self.ledger.is_reserved_for(pool, entry.uid);
+        let mut reserved = None;
+        let binding = self.bindings.last().filter(|binding| binding.uid == entry.uid);
+        let reason = match (binding.map(|binding| binding.decision.candidates.clone()), self.request(entry)) {
+            (Some(candidates), _) => Reason { candidates, ..WaitCause::BeingPlaced.into() },
+            (None, Err(cause)) => cause.into(),
+            (None, Ok(request)) => {
+                reserved = self.reserved(&request);
+                let mut reason = || self.avoiding(&request, |pass| pass.reason(&request));
+                if is_ordinary && request.is_typical {
+                    known.entry(ClassId::of(request.class)).or_insert_with(reason).clone()
+                } else {
+                    reason()
+                }
+            }
+        };
+        let lacks_room = !has_claim && matches!(reason.cause, WaitCause::NoRoom | WaitCause::BehindOthers { .. });
+        let lent: Vec<Borrower> =
+            borrowers.iter().filter(|borrower| lacks_room && borrower.pool != *pool).cloned().collect();
+        let earmark = self.earmarks.all.get(&entry.uid).map(|earmark| WaitRule::MinRunTime { until: earmark.until });
+        Waiting {
+            place,
+            of: self.context.state.usage(pool).map_or(0, |usage| usage.queue.len() as u64),
+            pool: pool.clone(),
+            rule: reason.rule.or(earmark).or_else(|| self.reclaim_rule(entry).filter(|_| !lent.is_empty())),
+            cause: reason.cause,
+            candidates: reason.candidates,
+            lent,
+            reserved,
+        }
+    }
+
+    /// Returns why borrowed capacity is not being reclaimed for a gang.
+    fn reclaim_rule(&self, entry: &QueueEntry) -> Option<WaitRule> {
+        let pool = self.pools.binary_search_by(|pool| pool.name.cmp(&entry.class.pool)).ok()?;
+        let until = self.reclaims_from(pool, entry);
+        if until > self.context.now {
+            return Some(WaitRule::ReclaimDelay { until });
+        }
+        // The victims of the gangs ahead may leave room for it.
+        let earmarked = self.earmarks.all.values().map(|earmark| earmark.until).min();
+        if let Some(until) = earmarked.filter(|_| !self.pools[pool].earmarked.is_empty()) {
+            return Some(WaitRule::MinRunTime { until });
+        }
+        (self.focus.is_some() || self.review.is_complete()).then_some(WaitRule::NoVictims)
+    }
+
+    fn reason(&mut self, request: &PlacementRequest<'a>) -> Reason {
+        let any_model = || Allowed { gang: request.gang.to_vec(), denied: vec![] };
+        if let Some(claimed) = self.claims.of(request.workload.uid).map(|claim| holds(&claim.stored.placement)) {
+            self.ledger.unclaim(request.workload, &claimed);
+            let reason = self.lack_of_room(request, &any_model());
+            self.ledger.claim(request.workload, &claimed);
+            return reason;
+        }
+        let shortfall = match self.allowed_models(request, request.admission) {
+            Ok(allowed) => return self.lack_of_room(request, &allowed),
+            Err(shortfall) if shortfall.bound != QuotaBound::Entitlement => return WaitCause::Quota(shortfall).into(),
+            Err(shortfall) => shortfall,
+        };
+        let may_bypass =
+            request.admission.may_backfill() && shortfall.held.saturating_add(shortfall.needs) <= shortfall.most;
+        match self.find_place(request, request.admission.borrowing()) {
+            Ok(place) => self.lack_of_room(request, &place.allowed),
+            Err(_) if may_bypass => self.lack_of_room(request, &any_model()),
+            Err(Miss::Room { other_models: false }) => WaitCause::Quota(shortfall).into(),
+            Err(Miss::Room { .. }) => self.over_quota(request, shortfall),
+            Err(Miss::Quota(denial)) => self.over_quota(request, denial),
+        }
+    }
+
+    /// Explains a quota, and names the STATIC reservation if that keeps the gang from borrowing.
+    fn over_quota(&mut self, request: &PlacementRequest<'a>, shortfall: Shortfall) -> Reason {
+        let fits = self.evaluate_clusters(request, &request.gang, &ReservationAccess::All).feasible().next().is_some();
+        let owner = self.ledger.static_owner(&request.class.pool, &shortfall.resource, shortfall.needs);
+        let owner = owner.filter(|_| fits && shortfall.bound == QuotaBound::Entitlement);
+        let rule =
+            owner.map(|pool| WaitRule::StaticReservation { pool: pool.clone(), resource: shortfall.resource.clone() });
+        Reason { rule, ..WaitCause::Quota(shortfall).into() }
+    }
+
+    /// Finds the obstacle of each cluster, and the main reason among them.
+    fn lack_of_room(&mut self, request: &PlacementRequest<'a>, Allowed { gang, denied }: &Allowed) -> Reason {
+        let access = if request.admission.may_backfill() { &ReservationAccess::All } else { &request.access };
+        let mut evaluations = self.evaluate_clusters(request, gang, access);
+        let mut infeasible = self.infeasible_clusters(request, &mut evaluations, usize::MAX);
+        self.blame_quota_for_denied_models(request, denied, &mut infeasible);
+        let reserved = infeasible.iter().filter(|cluster| matches!(cluster.obstacle, Obstacle::BehindOthers { .. }));
+        let reserved = reserved.filter_map(|cluster| self.placer.targets.get(&cluster.cluster));
+        let mut ahead: Vec<&Workload> =
+            reserved.flat_map(|target| self.reservations.denied(target, access)).map(|active| active.holder).collect();
+        // Where it fits now, the capacity is withheld for others.
+        for feasible in evaluations.feasible() {
+            let others = self
+                .claims
+                .iter()
+                .filter(|claim| claim.stored.cluster == feasible.cluster && claim.gang.uid != request.workload.uid);
+            let Some(claim) = others.min_by_key(|claim| !claim.withholds_gpus()) else {
+                return match self.find_place(request, request.admission.borrowing()) {
+                    Err(Miss::Quota(shortfall)) => self.over_quota(request, shortfall),
+                    _ => WaitCause::BeingPlaced.into(),
+                };
+            };
+            ahead.push(claim.gang);
+            let obstacle = Obstacle::BehindOthers { first: claim.gang.key.to_string(), until: None };
+            infeasible.push(InfeasibleCluster { cluster: feasible.cluster.clone(), obstacle });
+        }
+        infeasible.sort_by(|one, other| one.cluster.cmp(&other.cluster));
+        let candidates = obstacles(&infeasible).collect();
+        let mut temporary =
+            infeasible.iter().map(|cluster| &cluster.obstacle).filter(|obstacle| !is_permanent(obstacle));
+        let cause = match (temporary.next(), ahead.iter().min_by_key(|gang| gang.order)) {
+            (None, _) => WaitCause::Impossible,
+            (Some(Obstacle::BeyondEntitlement(shortfall)), _)
+                if temporary.all(|other| matches!(other, Obstacle::BeyondEntitlement(_))) =>
+            {
+                return Reason { candidates, ..self.over_quota(request, shortfall.clone()) };
+            }
+            (_, Some(first)) => WaitCause::BehindOthers { ahead: ahead.len() as u64, first: first.key.to_string() },
+            (_, None) => WaitCause::NoRoom,
+        };
+        let rule = denied.iter().find_map(|model| self.over_quota(request, model.shortfall.clone()).rule);
+        Reason { cause, candidates, rule }
+    }
+
+    /// Describes a gang's claim or reservation.
+    fn reserved(&mut self, request: &PlacementRequest<'a>) -> Option<Reserved> {
+        if let Some(claim) = self.claims.of(request.workload.uid).map(|claim| &claim.stored) {
+            let nodes: BTreeSet<_> =
+                claim.placement.iter().flat_map(|group| &group.nodes).map(|share| &share.node).collect();
+            let last = claim.last.and_then(|uid| self.context.state.workload_by_uid(uid)).and_then(|workload| {
+                let attempt = workload.live_attempt().filter(|attempt| attempt.ending().next().is_some())?;
+                let basis = if attempt.stop.is_some() { Basis::Ending } else { Basis::Shrinking };
+                Some(AwaitedEnd { workload: workload.key.to_string(), basis: Some(basis) })
+            });
+            let at = Some(claim.until.max(self.context.now));
+            return Some(Reserved { cluster: claim.cluster.clone(), nodes: nodes.len() as u32, at, last });
+        }
+        let start = self.start_on_reserved(request, &request.gang);
+        let (at, last) = start.map_or((None, None), |(_, start)| (start.at, start.last));
+        let active = self.reservations.of(request.workload)?;
+        Some(Reserved { cluster: active.stored.cluster.clone(), nodes: active.rows.len() as u32, at, last })
+    }
+
+    /// Returns the pools that exceed their entitlements, each with the first resource in which it does.
+    fn borrowers(&self) -> Vec<Borrower> {
+        let borrower = |pool: &PoolName| {
+            self.ledger.divided.iter().find_map(|resource| {
+                let (held, entitled) = self.ledger.excess(pool, resource, &NOTHING)?;
+                Some(Borrower { pool: pool.clone(), resource: resource.clone(), held, entitled })
+            })
+        };
+        self.context.state.indices.usage.keys().filter_map(borrower).collect()
+    }
+}

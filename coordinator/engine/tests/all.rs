@@ -26,6 +26,7 @@ mod lists;
 mod manifests;
 mod packing;
 mod plan_cache;
+mod promises;
 mod quarantine;
 mod refusals;
 mod restored;

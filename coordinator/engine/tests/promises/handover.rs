@@ -1,0 +1,84 @@
+//! Whatever happens between a preemption and the end of its victims, the capacity reaches the gang.
+
+use super::cases::{DELAY_MS, OWED_MS, reserved_for_a};
+use super::world::{LAGS, World};
+
+#[test]
+fn moved_jobs_keep_their_destinations() {
+    for lags in LAGS {
+        let mut world = reserved_for_a(2, lags);
+        world.start_on(0, "moved-fast", "pool=a w=1x1xH100 saves=1000 grace=8000 exits=100");
+        world.start_on(0, "moved-slow", "pool=a w=1x2xH100 saves=1000 grace=8000");
+        world.start_on(1, "fixed", "pool=a w=1x5xH100 firm");
+        world.submit("gang", "pool=a w=1x8");
+        world.run_until_preemption();
+        world.submit_many("late", 4, "pool=a w=1x1");
+        world.run(14_000);
+        world.assert_running("gang", 1);
+        world.assert_running("moved", 2);
+        assert_eq!(world.victims, 2);
+    }
+}
+
+#[test]
+fn gang_behind_a_higher_priority_keeps_its_room() {
+    for lags in LAGS {
+        let mut world = World::new(&["1xH100 1xL4"], DELAY_MS, lags);
+        world.pool("a", "gpu=9");
+        world.pool("b", "");
+        world.pool("c", "gpu=7");
+        world.start_on(0, "fast", "pool=b w=1x2xH100 exits=100");
+        world.start_on(0, "slow", "pool=b w=1x6xH100 grace=8000");
+        world.start_on(1, "fixed", "pool=c w=1x7xL4 firm");
+        world.submit("gang", "pool=a w=1x8xH100");
+        world.run_until_preemption();
+        world.submit("hopeless", "pool=a w=1x8xL4 priority=9");
+        world.run(14_000);
+        world.assert_running("gang", 1);
+        assert_eq!(world.victims, 2);
+    }
+}
+
+#[test]
+fn gang_keeps_its_room_when_its_entitlement_shrinks() {
+    for lags in LAGS {
+        let mut world = reserved_for_a(2, lags);
+        world.pool("a", "min-run=60000");
+        world.submit_many("borrower", 4, "pool=b w=1x4 grace=4000");
+        world.run(1_000);
+        world.submit("gang", "pool=a w=1x8");
+        world.run_until_preemption();
+        world.submit_many("late", 8, "pool=c w=1x1");
+        world.run(OWED_MS);
+        world.assert_running("gang", 1);
+    }
+}
+
+#[test]
+fn released_cpu_counts_once() {
+    for lags in LAGS {
+        let mut world = World::new(&["2xH100"], DELAY_MS, lags);
+        world.pool("a", "cpu=64/-/1/static");
+        world.pool("b", "");
+        world.submit_many("short", 4, "pool=b w=1x16cpu runs=2000");
+        world.submit_many("long", 8, "pool=b w=1x16cpu");
+        world.run(OWED_MS);
+        world.assert_running("long", 4);
+    }
+}
+
+#[test]
+fn cancelled_gang_releases_its_room() {
+    for lags in LAGS {
+        let mut world = reserved_for_a(1, lags);
+        world.start_on(0, "fast", "pool=b w=1x4xH100 exits=100");
+        world.start_on(0, "slow", "pool=b w=1x4xH100 grace=30000");
+        world.submit("gang", "pool=a w=1x8");
+        world.run_until_preemption();
+        world.run(10_000);
+        world.assert_running("fast", 0);
+        world.cancel("gang");
+        world.run(2_000);
+        world.assert_running("fast", 1);
+    }
+}

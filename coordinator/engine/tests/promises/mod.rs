@@ -1,0 +1,14 @@
+//! The promises of a full fleet: owed capacity arrives, no GPU is idle, and no preemption is wasted.
+//!
+//! `world` runs the planner against simulated agents in virtual time, and `oracle` judges every run.
+
+mod agent;
+mod cases;
+mod generated;
+mod handover;
+mod oracle;
+mod sizes;
+mod story;
+mod world;
+
+use crate::support::reference_division;

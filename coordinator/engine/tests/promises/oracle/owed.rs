@@ -1,0 +1,127 @@
+//! Owed capacity arrives. A job is owed while it has a witness without interruption, and must then be bound within the
+//! reclaim delay, the victims' remaining minimum run time and their grace period.
+
+use std::collections::BTreeMap;
+
+use protocol::ids::{PoolName, Uid};
+use protocol::pool::{Amounts, Resource, WithinPool};
+use protocol::workload::Preemptible;
+
+use super::claims::Claims;
+use super::preemptions::{Handovers, protected_until};
+use super::quotas::{is_gpu, spec};
+use super::snapshot::{Job, Snapshot, Tenant};
+use super::witness::{Question, Right};
+use super::{Promise, SLACK_MS, Trial, Violation};
+
+struct Debt {
+    right: Right,
+    since_ms: u64,
+    /// The longest minimum run time that a victim had left. It does not add up, so a succession of young borrowers
+    /// can't postpone the deadline for ever.
+    protected_ms: u64,
+    grace_ms: u64,
+}
+
+#[derive(Default)]
+pub struct Debts(BTreeMap<Uid, Debt>);
+
+/// What the jobs at the front of a pool's queue need.
+#[derive(Default)]
+struct Ahead {
+    /// Those with a claim are counted as rivals instead.
+    unclaimed: Amounts,
+    non_preemptible: Amounts,
+}
+
+impl Debts {
+    pub fn bound(&mut self, uid: Uid) -> Option<Trial> {
+        self.0.remove(&uid).map(|debt| if debt.right == Right::Priority { Trial::Urgent } else { Trial::Owed })
+    }
+
+    pub fn observe(
+        &mut self,
+        snapshot: &Snapshot,
+        claims: &Claims,
+        handovers: &Handovers,
+        reclaim_after_ms: u64,
+    ) -> Result<(), Violation> {
+        let now_ms = snapshot.now_ms;
+        let mut earlier = std::mem::take(&mut self.0);
+        let mut queues: BTreeMap<&PoolName, Ahead> = BTreeMap::new();
+        // The planner may wait for other attempts than those of the witness.
+        let ending_grace_ms = snapshot.ending.iter().map(grace_ms).max().unwrap_or(0);
+        for job in &snapshot.waiting {
+            let uid = job.workload.uid;
+            let ahead = queues.entry(job.pool()).or_default();
+            let debt = earlier.remove(&uid).filter(|_| !handovers.is_excused(uid));
+            let found = match handovers.includes(uid) {
+                true => debt.as_ref().map(|debt| (debt.right, vec![])),
+                false => witness(snapshot, claims, job, ahead),
+            };
+            if !claims.includes(uid) {
+                ahead.unclaimed.add_all(&job.needs_at_most());
+            }
+            if job.workload.spec.preemptible == Preemptible::No {
+                ahead.non_preemptible.add_all(&job.needs_at_most());
+            }
+            let Some((right, victims)) = found else { continue };
+            let mut debt = debt.unwrap_or(Debt { right, since_ms: now_ms, protected_ms: 0, grace_ms: 0 });
+            debt.grace_ms = debt.grace_ms.max(ending_grace_ms);
+            for victim in &victims {
+                let until_ms = protected_until(snapshot.state, victim.workload, victim.attempt);
+                debt.protected_ms = debt.protected_ms.max(until_ms.unwrap_or(0).saturating_sub(now_ms));
+                debt.grace_ms = debt.grace_ms.max(grace_ms(victim));
+            }
+            if now_ms > debt.since_ms + reclaim_after_ms + debt.protected_ms + debt.grace_ms + SLACK_MS {
+                let names: Vec<_> = victims.iter().take(16).map(|victim| victim.workload.key.name.as_str()).collect();
+                return Promise::OwedCapacityArrives.broken(format!(
+                    "{} has been owed since {} ms by {right:?}; possible victims: {names:?}; entitlements: {:?}",
+                    job.workload.key, debt.since_ms, snapshot.entitled
+                ));
+            }
+            self.0.insert(uid, debt);
+        }
+        Ok(())
+    }
+}
+
+fn grace_ms(tenant: &Tenant) -> u64 {
+    tenant.workload.spec.longest_grace_period().0
+}
+
+fn witness<'a>(
+    snapshot: &'a Snapshot<'a>,
+    claims: &Claims,
+    job: &Job,
+    ahead: &Ahead,
+) -> Option<(Right, Vec<&'a Tenant<'a>>)> {
+    if job.workload.spec.preemptible == Preemptible::No && !fits_reservation(snapshot, job, ahead) {
+        return None;
+    }
+    let rights: &[Right] = match spec(snapshot.state, job.pool()).preemption_within {
+        WithinPool::ByPriority => &[Right::Entitlement, Right::Priority],
+        WithinPool::Never if snapshot.is_entitled(job.pool(), &snapshot.held, &job.demand()) => &[Right::Entitlement],
+        WithinPool::Never => return None,
+    };
+    let rivals = &claims.rivals_of(job);
+    rights.iter().find_map(|&right| {
+        let question = Question { snapshot, job, right, used: &snapshot.used_later, ahead: &ahead.unclaimed, rivals };
+        Some((right, question.witness()?.into_iter().map(|index| &snapshot.running[index]).collect()))
+    })
+}
+
+/// Returns whether a pool's reservation covers a non-preemptible job together with the others.
+fn fits_reservation(snapshot: &Snapshot, job: &Job, ahead: &Ahead) -> bool {
+    let mut total = job.needs_at_most();
+    total.add_all(&ahead.non_preemptible);
+    for Tenant { workload, holds, .. } in snapshot.running.iter().chain(&snapshot.ending) {
+        if workload.pool == *job.pool() && workload.spec.preemptible == Preemptible::No {
+            total.add_all(holds);
+        }
+    }
+    let reserved = |resource: &Resource| spec(snapshot.state, job.pool()).quota(resource).reservation;
+    let is_main = |resource: &Resource| if job.uses_gpus() { is_gpu(resource) } else { *resource == Resource::Cpu };
+    job.demand().iter().any(|(resource, _)| is_main(resource) && reserved(resource) > 0)
+        && total.iter().all(|(resource, amount)| reserved(resource) == 0 || amount <= reserved(resource))
+}

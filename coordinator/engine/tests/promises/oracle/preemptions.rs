@@ -1,0 +1,160 @@
+//! No preemption is wasted: the gang, and every job that moves for it, is bound once the victims are gone. Preemptions
+//! also respect minimum run times, and don't go round in circles.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use engine::State;
+use engine::commands::Preemption;
+use engine::state::{Attempt, Workload};
+use protocol::control::{AttemptReport, AttemptState};
+use protocol::ids::Uid;
+
+use super::claims::Claims;
+use super::quotas::{path, spec};
+use super::snapshot::{Snapshot, Tenant};
+use super::{Promise, SLACK_MS, Trial, Violation};
+
+/// Preemptions for one gang that are this close count as one, because many victims take several commands.
+const SAME_DECISION_MS: u64 = 1_000;
+/// How often a job may be preempted for the same gang while nothing arrives or ends.
+const MAX_REPEATS: u32 = 3;
+
+struct Handover {
+    workload: Arc<Workload>,
+    trial: Trial,
+    decided_ms: u64,
+    /// When an attempt for which it may wait was last seen.
+    blocked_ms: u64,
+    /// Whether a higher priority may have taken its place, or something has failed.
+    is_excused: bool,
+}
+
+impl Handover {
+    fn yields_to(&self, other: &Workload) -> bool {
+        other.pool == self.workload.pool && other.spec.priority > self.workload.spec.priority
+    }
+}
+
+#[derive(Default)]
+pub struct Handovers {
+    pending: BTreeMap<Uid, Handover>,
+    /// The preemptions since the last arrival or end, by gang and victim.
+    repeats: BTreeMap<(Uid, Uid), u32>,
+}
+
+impl Handovers {
+    pub fn includes(&self, uid: Uid) -> bool {
+        self.pending.contains_key(&uid)
+    }
+
+    pub fn is_excused(&self, uid: Uid) -> bool {
+        self.pending.get(&uid).is_some_and(|handover| handover.is_excused)
+    }
+
+    /// Notes an arrival or an end, which may justify new preemptions.
+    pub fn disturb(&mut self) {
+        self.repeats.clear();
+    }
+
+    pub fn suspend(&mut self) {
+        self.disturb();
+        self.pending.values_mut().for_each(|handover| handover.is_excused = true);
+    }
+
+    pub fn bound(&mut self, workload: &Workload) -> Option<Trial> {
+        for handover in self.pending.values_mut() {
+            handover.is_excused |= handover.yields_to(workload);
+        }
+        self.pending.remove(&workload.uid).filter(|handover| !handover.is_excused).map(|handover| handover.trial)
+    }
+
+    pub fn preempted(&mut self, preemption: &Preemption, state: &State) -> Result<(), Violation> {
+        let now_ms = state.now.0;
+        let gang = &preemption.by;
+        for handover in self.pending.values_mut() {
+            handover.is_excused |= handover.yields_to(&state.workloads[gang]);
+        }
+        if let Some(first) = self.pending.get(&preemption.by_uid)
+            && !first.is_excused
+            && now_ms > first.decided_ms + SAME_DECISION_MS
+        {
+            let what = format!("{gang} preempts again, although room was made for it at {} ms", first.decided_ms);
+            return Promise::NoPreemptionIsWasted.broken(what);
+        }
+        let moving = preemption.victims.iter().filter(|_| preemption.moves).map(|victim| (&victim.key, Trial::Moved));
+        for (key, trial) in moving.chain([(gang, Trial::Handover)]) {
+            let workload = Arc::clone(&state.workloads[key]);
+            let handover = Handover { workload, trial, decided_ms: now_ms, blocked_ms: now_ms, is_excused: false };
+            self.pending.insert(handover.workload.uid, handover);
+        }
+        let shrunk = preemption.shrinks.iter().map(|shrink| (shrink.uid, &shrink.key));
+        for (uid, key) in preemption.victims.iter().map(|victim| (victim.uid, &victim.key)).chain(shrunk) {
+            let repeats = self.repeats.entry((preemption.by_uid, uid)).or_default();
+            *repeats += 1;
+            if *repeats > MAX_REPEATS {
+                return Promise::PreemptionsCease.broken(format!("{key} was preempted {repeats} times for {gang}"));
+            }
+        }
+        Ok(())
+    }
+
+    pub fn observe(&mut self, snapshot: &Snapshot, claims: &Claims) -> Result<(), Violation> {
+        let Snapshot { state, now_ms, .. } = *snapshot;
+        self.pending.retain(|uid, handover| {
+            let workload = state.workload(&handover.workload.key).filter(|workload| workload.uid == *uid);
+            workload.is_some_and(|workload| !workload.cancel_requested && !workload.phase.is_terminal())
+        });
+        // A gang may also count on attempts that were ending already.
+        let oldest_stop_ms = snapshot.ending.iter().map(stopped_at).min();
+        let mut lapsed = BTreeSet::new();
+        for (uid, handover) in &mut self.pending {
+            handover.is_excused |= claims.all().any(|claim| handover.yields_to(&claim.job.workload));
+            if oldest_stop_ms.is_some_and(|at_ms| at_ms <= handover.decided_ms + SAME_DECISION_MS) {
+                handover.blocked_ms = now_ms;
+            }
+            if now_ms <= handover.blocked_ms + SLACK_MS {
+                continue;
+            }
+            if !handover.is_excused {
+                let Handover { workload, decided_ms, .. } = handover;
+                let what = format!("{} still waits, although room was made for it at {decided_ms} ms", workload.key);
+                return Promise::NoPreemptionIsWasted.broken(what);
+            }
+            lapsed.insert(*uid);
+        }
+        self.pending.retain(|uid, _| !lapsed.contains(uid));
+        Ok(())
+    }
+}
+
+/// Returns a time before which these members were not asked to stop. The state has only the last of several shrinks.
+fn stopped_at(Tenant { attempt, .. }: &Tenant) -> u64 {
+    attempt.stopping.as_ref().filter(|_| attempt.leaving().is_empty()).map_or(attempt.bound_at, |stop| stop.at).0
+}
+
+pub fn ended_by_itself(report: &AttemptReport) -> bool {
+    matches!(report.state, AttemptState::Succeeded | AttemptState::Failed { .. })
+        || report.resized.as_ref().is_some_and(|resized| !resized.missing.is_empty())
+}
+
+/// Returns when an attempt reaches its minimum run time, if it has one.
+pub fn protected_until(state: &State, workload: &Workload, attempt: &Attempt) -> Option<u64> {
+    let min_run_time = path(state, &workload.pool).filter_map(|pool| spec(state, pool).min_run_time).min()?;
+    Some(attempt.running_at.unwrap_or(attempt.bound_at).0 + min_run_time.0)
+}
+
+pub fn check_min_run_times(preemption: &Preemption, state: &State) -> Result<Vec<Trial>, Violation> {
+    let mut trials = vec![];
+    for victim in &preemption.victims {
+        let workload = &state.workloads[&victim.key];
+        let attempt = workload.attempts.last().expect("a victim has an attempt");
+        let is_backfill = attempt.decision.bypassed.iter().any(|holder| holder.uid == preemption.by_uid);
+        let Some(until_ms) = protected_until(state, workload, attempt).filter(|_| !is_backfill) else { continue };
+        if state.now.0 < until_ms {
+            Promise::MinRunTimeHolds.broken(format!("{} was preempted before {until_ms} ms", victim.key))?;
+        }
+        trials.push(Trial::MinRunTime);
+    }
+    Ok(trials)
+}

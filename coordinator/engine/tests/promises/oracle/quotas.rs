@@ -1,0 +1,165 @@
+//! Entitlements, limits and STATIC reservations, as the manual describes them.
+
+use std::collections::BTreeMap;
+
+use engine::State;
+use engine::quota::division::PoolClaim;
+use engine::state::Workload;
+use protocol::control::GroupPlacement;
+use protocol::ids::PoolName;
+use protocol::pool::{Amounts, Lending, PoolSpec, Resource};
+
+use super::super::reference_division::reference_divide;
+use super::snapshot::{Snapshot, amounts};
+use super::{Promise, Trial, Violation};
+
+/// Amounts by pool. Those of a pool include the pools below it.
+#[derive(Debug, Clone, Default)]
+pub struct ByPool(BTreeMap<PoolName, Amounts>);
+
+impl ByPool {
+    pub fn of(&self, pool: &PoolName, resource: &Resource) -> u64 {
+        self.0.get(pool).map_or(0, |amounts| amounts.of(resource))
+    }
+
+    pub fn add(&mut self, state: &State, pool: &PoolName, amounts: &Amounts) {
+        path(state, pool).for_each(|pool| self.0.entry(pool.clone()).or_default().add_all(amounts));
+    }
+
+    pub fn take(&mut self, state: &State, pool: &PoolName, amounts: &Amounts) {
+        path(state, pool).for_each(|pool| self.0.entry(pool.clone()).or_default().take_all(amounts));
+    }
+}
+
+pub fn spec<'a>(state: &'a State, pool: &PoolName) -> &'a PoolSpec {
+    state.pools.spec(pool).expect("the pools of unfinished workloads exist")
+}
+
+/// Returns a pool and those above it.
+pub fn path<'a>(state: &'a State, pool: &'a PoolName) -> impl Iterator<Item = &'a PoolName> {
+    std::iter::successors(Some(pool), |pool| spec(state, pool).parent.as_ref())
+}
+
+/// The children of each pool, by name. Those of `None` are the roots.
+struct Tree<'a>(BTreeMap<Option<&'a PoolName>, Vec<(&'a PoolName, &'a PoolSpec)>>);
+
+impl<'a> Tree<'a> {
+    fn of(state: &'a State) -> Self {
+        let mut tree = Self(BTreeMap::new());
+        for (name, spec) in state.pools.all() {
+            tree.0.entry(spec.parent.as_ref()).or_default().push((name, spec));
+        }
+        tree
+    }
+
+    fn below(&self, parent: Option<&'a PoolName>) -> &[(&'a PoolName, &'a PoolSpec)] {
+        self.0.get(&parent).map_or(&[], Vec::as_slice)
+    }
+
+    fn claims(&self, parent: Option<&'a PoolName>, resource: &Resource, demands: &ByPool) -> Vec<PoolClaim> {
+        let claim = |(pool, spec): &(&'a PoolName, &PoolSpec)| {
+            let children = self.claims(Some(pool), resource, demands).into_iter().map(|child| child.demand);
+            let demand = children.reduce(|a, b| a + b).unwrap_or_else(|| demands.of(pool, resource));
+            let quota = spec.quota(resource);
+            PoolClaim { quota, demand: demand.min(quota.limit.unwrap_or(u64::MAX)), granted: 0 }
+        };
+        self.below(parent).iter().map(claim).collect()
+    }
+
+    /// Adds up amounts of which a pool's own covers those below it.
+    fn nested_sum(&self, parent: Option<&'a PoolName>, own: &impl Fn(&PoolName, &PoolSpec) -> u64) -> u64 {
+        self.below(parent).iter().map(|(pool, spec)| own(pool, spec).max(self.nested_sum(Some(pool), own))).sum()
+    }
+}
+
+pub fn is_gpu(resource: &Resource) -> bool {
+    matches!(resource, Resource::Gpu | Resource::Model(_))
+}
+
+fn demands(snapshot: &Snapshot) -> ByPool {
+    let mut demands = snapshot.held.clone();
+    snapshot.waiting.iter().for_each(|job| demands.add(snapshot.state, job.pool(), &job.demand()));
+    for demand in demands.0.values_mut() {
+        for (model, total) in snapshot.fleet.total.iter().filter(|(resource, _)| matches!(resource, Resource::Model(_)))
+        {
+            let excess = demand.of(model).saturating_sub(total);
+            demand.take(model, excess);
+            demand.take(&Resource::Gpu, excess);
+        }
+    }
+    demands
+}
+
+pub fn entitlements(snapshot: &Snapshot) -> ByPool {
+    let tree = Tree::of(snapshot.state);
+    let demands = demands(snapshot);
+    let mut entitled = ByPool::default();
+    for resource in &snapshot.divided {
+        let unit = if is_gpu(resource) { 1000 } else { 1 };
+        let mut undivided = vec![(None, snapshot.fleet.total.of(resource))];
+        while let Some((parent, amount)) = undivided.pop() {
+            let parts = reference_divide(amount, &tree.claims(parent, resource, &demands), unit);
+            for ((pool, _), part) in tree.below(parent).iter().zip(parts) {
+                entitled.0.entry((*pool).clone()).or_default().add(resource.clone(), part);
+                undivided.push((Some(pool), part));
+            }
+        }
+    }
+    entitled
+}
+
+pub fn is_within_limits(state: &State, pool: &PoolName, held: &ByPool, more: &Amounts) -> bool {
+    path(state, pool).all(|pool| {
+        let limit = |resource| spec(state, pool).quota(resource).limit.unwrap_or(u64::MAX);
+        more.iter().all(|(resource, more)| held.of(pool, resource) + more <= limit(resource))
+    })
+}
+
+pub fn has_static_reservations(state: &State) -> bool {
+    let mut quotas = state.pools.all().into_values().flat_map(|spec| spec.resources.0.values());
+    quotas.any(|quota| quota.lending == Lending::Static)
+}
+
+/// Returns how much of a resource the STATIC reservations of other pools keep from a pool.
+fn kept_from(state: &State, pool: &PoolName, held: &ByPool, resource: &Resource) -> u64 {
+    Tree::of(state).nested_sum(None, &|owner, spec| {
+        let quota = spec.quota(resource);
+        let applies = quota.lending == Lending::Static && path(state, pool).all(|own| own != owner);
+        if applies { quota.reservation.saturating_sub(held.of(owner, resource)) } else { 0 }
+    })
+}
+
+/// Returns whether the STATIC reservations of other pools are still free after a pool has taken `more`.
+pub fn spares_static_reservations(
+    state: &State,
+    pool: &PoolName,
+    held: &ByPool,
+    free: &Amounts,
+    more: &Amounts,
+) -> bool {
+    more.iter().all(|(resource, more)| {
+        let kept = kept_from(state, pool, held, resource);
+        kept == 0 || kept + more <= free.of(resource)
+    })
+}
+
+/// Checks that members which were just placed took nothing of another pool's STATIC reservation.
+pub fn check_static_reservations(
+    snapshot: &Snapshot,
+    workload: &Workload,
+    members: &[GroupPlacement],
+) -> Result<Option<Trial>, Violation> {
+    // A frame can show an attempt's capacity as free before the state has its end.
+    let used = snapshot.fleet.sum(snapshot.used_later.iter().copied().enumerate());
+    let mut trial = None;
+    for resource in members.iter().flat_map(|group| amounts(group.each, group.sku.as_ref()).0.into_keys()) {
+        let kept = kept_from(snapshot.state, &workload.pool, &snapshot.held, &resource);
+        let free = snapshot.fleet.total.of(&resource).saturating_sub(used.of(&resource));
+        if free < kept {
+            let what = format!("{} leaves {free} of {resource} free, but {kept} is reserved", workload.key);
+            Promise::StaticReservationsStayFree.broken(what)?;
+        }
+        trial = trial.or((kept > 0).then_some(Trial::StaticReservation));
+    }
+    Ok(trial)
+}

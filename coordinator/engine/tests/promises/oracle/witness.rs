@@ -1,0 +1,209 @@
+//! Looks for proof that a job could run: a site and permitted victims that leave room for it, wherever the claims of
+//! other jobs are. The search is greedy, so it can miss a witness.
+
+use std::collections::BTreeSet;
+
+use protocol::pool::{Amounts, Resource, WithinPool};
+use protocol::resources::Resources;
+use protocol::workload::{GroupNeed, Preemptible};
+
+use super::claims::Claim;
+use super::quotas::{ByPool, is_gpu, is_within_limits, spares_static_reservations, spec};
+use super::snapshot::{Job, Site, Snapshot, Tenant};
+
+/// The right by which a job would run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Right {
+    /// It borrows idle capacity, and preempts nothing.
+    Borrowing,
+    /// Its pool stays within its entitlement.
+    Entitlement,
+    /// It replaces lower priorities of its pool, which does not grow.
+    Priority,
+}
+
+pub struct Question<'a> {
+    pub snapshot: &'a Snapshot<'a>,
+    pub job: &'a Job,
+    pub right: Right,
+    /// What is in use on each node.
+    pub used: &'a [Resources],
+    /// What the jobs ahead of it in its pool need, apart from `rivals`.
+    pub ahead: &'a Amounts,
+    pub rivals: &'a [&'a Claim],
+}
+
+impl Question<'_> {
+    /// Returns the victims of a witness, as indices of running attempts.
+    pub fn witness(&self) -> Option<BTreeSet<usize>> {
+        self.job.sites.iter().find_map(|site| {
+            // Either there is room for all rivals, or the job stays off the nodes to which some are confined.
+            Search::new(self, site).run(self.rivals, &BTreeSet::new()).or_else(|| {
+                let (confined, others): (Vec<&Claim>, _) = self.rivals.iter().partition(|claim| claim.is_confined());
+                let avoided: BTreeSet<usize> = confined.iter().flat_map(|claim| &claim.nodes).copied().collect();
+                avoided.first().and_then(|_| Search::new(self, site).run(&others, &avoided))
+            })
+        })
+    }
+}
+
+struct Search<'q, 'a> {
+    question: &'q Question<'a>,
+    site: &'q Site,
+    needs: Amounts,
+    used: Vec<Resources>,
+    /// Indices of running attempts.
+    victims: BTreeSet<usize>,
+    released: ByPool,
+}
+
+impl<'q, 'a> Search<'q, 'a> {
+    fn new(question: &'q Question<'a>, site: &'q Site) -> Self {
+        let needs = question.job.needs_at(site);
+        Self {
+            question,
+            site,
+            needs,
+            used: question.used.to_vec(),
+            victims: BTreeSet::new(),
+            released: ByPool::default(),
+        }
+    }
+
+    fn run(mut self, rivals: &[&Claim], avoided: &BTreeSet<usize>) -> Option<BTreeSet<usize>> {
+        let Question { snapshot, job, .. } = *self.question;
+        for group in &job.gang {
+            let displaced: u64 = rivals.iter().map(|claim| claim.displaces(group, self.site)).sum();
+            let mut missing = u64::from(group.count) + displaced;
+            let mut nodes: Vec<usize> =
+                snapshot.fleet.nodes_for(self.site, group).filter(|node| !avoided.contains(node)).collect();
+            nodes.sort_by_key(|node| self.used[*node].gpu_milli);
+            nodes.iter().for_each(|node| missing -= self.fill(*node, group, missing));
+            nodes.iter().for_each(|node| missing -= self.clear(*node, group, missing));
+            if missing > 0 {
+                return None;
+            }
+        }
+        // Borrowers can also be in the way by using up a limit, or all that STATIC reservations leave.
+        let mut others = (0..snapshot.running.len()).filter(|index| {
+            let tenant = &snapshot.running[*index];
+            tenant.attempt.cluster == self.site.0 && tenant.holds.of(&Resource::Gpu) > 0
+        });
+        if !self.has_right() {
+            return None;
+        }
+        while !self.is_admitted() {
+            let victim = others.find(|index| self.may_preempt(*index))?;
+            self.preempt(victim);
+        }
+        Some(self.victims)
+    }
+
+    /// Places up to `wanted` members on a node's free capacity, and returns how many.
+    fn fill(&mut self, node: usize, group: &GroupNeed, wanted: u64) -> u64 {
+        let members = self.question.snapshot.fleet.slots(node, self.used[node], group).min(wanted);
+        self.used[node] += group.each.times(members);
+        members
+    }
+
+    /// Does the same with preemptions. Victims that make no room are spared.
+    fn clear(&mut self, node: usize, group: &GroupNeed, wanted: u64) -> u64 {
+        let snapshot = self.question.snapshot;
+        let mut placed = self.fill(node, group, wanted);
+        let mut useless = vec![];
+        for &index in &snapshot.running_on[node] {
+            if placed < wanted && self.may_preempt(index) {
+                self.preempt(index);
+                useless.push(index);
+                let more = self.fill(node, group, wanted - placed);
+                if more > 0 {
+                    placed += more;
+                    useless.clear();
+                }
+            }
+        }
+        for index in useless {
+            let tenant = &snapshot.running[index];
+            tenant.footprint.iter().for_each(|(node, resources)| self.used[*node] += *resources);
+            self.released.take(snapshot.state, &tenant.workload.pool, &tenant.holds);
+            self.victims.remove(&index);
+        }
+        placed
+    }
+
+    fn preempt(&mut self, index: usize) {
+        let snapshot = self.question.snapshot;
+        let tenant = &snapshot.running[index];
+        for (node, resources) in &tenant.footprint {
+            self.used[*node] = self.used[*node].saturating_sub(resources);
+        }
+        self.released.add(snapshot.state, &tenant.workload.pool, &tenant.holds);
+        self.victims.insert(index);
+    }
+
+    fn may_preempt(&self, index: usize) -> bool {
+        let Question { snapshot, job, right, .. } = *self.question;
+        let Tenant { workload, holds, .. } = &snapshot.running[index];
+        let pool = &workload.pool;
+        if right == Right::Borrowing || workload.spec.preemptible == Preemptible::No || self.victims.contains(&index) {
+            return false;
+        }
+        let settings = spec(snapshot.state, pool);
+        if pool == job.pool() {
+            return settings.preemption_within == WithinPool::ByPriority
+                && workload.spec.priority < job.workload.spec.priority;
+        }
+        if right == Right::Priority {
+            return false;
+        }
+        let held = |resource| snapshot.held_later.of(pool, resource) - self.released.of(pool, resource);
+        if job.uses_gpus() && holds.of(&Resource::Gpu) == 0 {
+            return held(&Resource::Cpu) > settings.quota(&Resource::Cpu).reservation;
+        }
+        let demand = job.demand();
+        snapshot.divided.iter().any(|resource| {
+            let is_lacking = is_gpu(resource) == job.uses_gpus() && demand.of(resource) > 0;
+            is_lacking && holds.of(resource) > 0 && held(resource) > snapshot.entitled.of(pool, resource)
+        })
+    }
+
+    /// Returns what pools hold without the victims.
+    fn without_victims(&self, held: &ByPool) -> ByPool {
+        let snapshot = self.question.snapshot;
+        let mut held = held.clone();
+        for tenant in self.victims.iter().map(|index| &snapshot.running[*index]) {
+            held.take(snapshot.state, &tenant.workload.pool, &tenant.holds);
+        }
+        held
+    }
+
+    /// Returns the most that pools can hold by the time that it is the job's turn.
+    fn committed(&self) -> ByPool {
+        let Question { snapshot, job, ahead, rivals, .. } = *self.question;
+        let mut held = self.without_victims(&snapshot.held);
+        held.add(snapshot.state, job.pool(), ahead);
+        rivals.iter().for_each(|claim| held.add(snapshot.state, claim.job.pool(), &claim.job.needs_at_most()));
+        held
+    }
+
+    fn has_right(&self) -> bool {
+        let Question { snapshot, job, right, .. } = *self.question;
+        let is_replaced = |resource| self.needs.of(resource) <= self.released.of(job.pool(), resource);
+        match right {
+            Right::Borrowing => true,
+            Right::Entitlement => snapshot.is_entitled(job.pool(), &self.committed(), &self.needs),
+            Right::Priority => snapshot.divided.iter().all(is_replaced),
+        }
+    }
+
+    fn is_admitted(&self) -> bool {
+        let Question { snapshot, job, used, rivals, .. } = *self.question;
+        let mut free = snapshot.fleet.total.clone();
+        self.victims.iter().for_each(|index| free.add_all(&snapshot.running[*index].holds));
+        free.take_all(&snapshot.fleet.sum(used.iter().copied().enumerate()));
+        rivals.iter().for_each(|claim| free.take_all(&claim.job.needs_at_most()));
+        let staying = self.without_victims(&snapshot.held_later);
+        is_within_limits(snapshot.state, job.pool(), &self.committed(), &self.needs)
+            && spares_static_reservations(snapshot.state, job.pool(), &staying, &free, &self.needs)
+    }
+}

@@ -1,10 +1,11 @@
 //! The simulation as a test: fixed and fresh seeds without violations, reproducible runs, and
 //! detection of all planted bugs.
 
+use std::sync::Mutex;
 use std::thread::available_parallelism;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use tests::simulation::{Detection, SEEDS_A_BUG, Sweep, Total, planted, sweep};
+use tests::simulation::{Coverage, Detection, SEEDS_A_BUG, Sweep, Total, Trial, Variation, planted, sweep};
 
 /// The number of fixed seeds. They show whether a change of the code breaks something.
 const FIXED_SEEDS: u64 = 150;
@@ -12,6 +13,8 @@ const FIXED_SEEDS: u64 = 150;
 const MUTATED_SEEDS: u64 = 50;
 /// The number of mutations of those.
 const MUTATIONS: u64 = 50;
+/// The number of seeds with a busy fleet.
+const BUSY_SEEDS: u64 = 12;
 /// The variable with the first fresh seed. Without it, the date determines the seeds.
 const FIRST_FRESH_SEED: &str = "TIDEWATER_TEST_SEED";
 
@@ -46,6 +49,24 @@ fn faults_break_no_invariant() {
     check(&total);
     assert_eq!(total.seeds, FIXED_SEEDS);
     assert!(total.faults > 5 * FIXED_SEEDS && total.virtual_hours > 0.5, "{total:?}");
+}
+
+#[test]
+fn busy_fleets_keep_the_promises() {
+    let variation = Variation { is_busy: true, ..Variation::default() };
+    let coverage = Mutex::new(Coverage::new());
+    let total = sweep(&Sweep { variation, stop_early: true, ..Sweep::new(0..BUSY_SEEDS, jobs()) }, |report| {
+        for (trial, count) in &report.coverage {
+            *coverage.lock().unwrap().entry(*trial).or_default() += count;
+        }
+    });
+    check(&total);
+    let coverage = coverage.into_inner().unwrap();
+    println!("{} faults, {coverage:?}", total.faults);
+    assert!(total.faults > 0);
+    for trial in [Trial::Owed, Trial::Borrowed, Trial::Handover] {
+        assert!(coverage.get(&trial) >= Some(&(BUSY_SEEDS / 2)), "too few of {trial:?}");
+    }
 }
 
 /// Unchanged code is tried anew in every run. The first seed is printed, so that a failure can be

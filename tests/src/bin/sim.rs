@@ -46,6 +46,9 @@ struct Arguments {
     /// Include faults that the product doesn't survive yet: names, separated by commas, or `all`.
     #[arg(long, value_parser = included)]
     include: Option<BTreeSet<String>>,
+    /// Simulate a full fleet with few faults, and also check the scheduling promises.
+    #[arg(long, conflicts_with_all = ["mutations", "change", "report"])]
+    busy: bool,
     /// Print the story of each seed while it runs.
     #[arg(long)]
     trace: bool,
@@ -57,6 +60,7 @@ impl Arguments {
             without: self.without.clone().unwrap_or_default(),
             changed: self.change.clone().unwrap_or_default(),
             included: self.include.clone().unwrap_or_default(),
+            is_busy: self.busy,
         }
     }
 }

@@ -87,10 +87,25 @@ pub(crate) struct Job {
     pub deleted: bool,
 }
 
+impl Job {
+    /// Returns a job that never fails.
+    pub fn reliable(number: u64, spec: WorkloadSpec, runs_us: Option<u64>) -> Self {
+        Self {
+            uid: Uid(number.into()),
+            key: job_key(number),
+            spec,
+            runs_us,
+            failures: 0,
+            acknowledged: false,
+            deleted: false,
+        }
+    }
+}
+
 /// The specification of a pool that is created or changed.
 pub(crate) struct PoolSetting {
-    name: PoolName,
-    spec: PoolSpec,
+    pub name: PoolName,
+    pub spec: PoolSpec,
 }
 
 pub(crate) struct Operation {
@@ -201,15 +216,19 @@ fn spec(random: &mut Random, hazards: Hazards) -> WorkloadSpec {
     }
 }
 
-fn job(number: u64, random: &mut Random, hazards: Hazards) -> Job {
+fn job_key(number: u64) -> WorkloadKey {
     let name = WorkloadName::new(format!("job-{number}")).expect("it is a name");
     let namespace = Namespace::new("sim").expect("it is a name");
+    WorkloadKey { namespace, name }
+}
+
+fn job(number: u64, random: &mut Random, hazards: Hazards) -> Job {
     // Some jobs run for longer than a lease and a fence last.
     let longest_us = if random.chance(400) { 14 * SECOND } else { 4 * SECOND };
     let runs_us = (!random.chance(400)).then(|| random.between(SECOND / 2, longest_us));
     Job {
         uid: Uid((u128::from(random.number()) << 64) | u128::from(number)),
-        key: WorkloadKey { namespace, name },
+        key: job_key(number),
         spec: spec(random, hazards),
         runs_us,
         failures: if random.chance(250) { random.between(1, 3) as u32 } else { 0 },
@@ -226,12 +245,8 @@ impl Clients {
         let later = (0..random.below(4)).map(|_| pool_setting(random.index(POOLS.len()), random));
         let settings: Vec<PoolSetting> = first.into_iter().chain(later.collect::<Vec<_>>()).collect();
         let jobs: Vec<Job> = (1..=random.between(8, 20)).map(|number| job(number, random, hazards)).collect();
-        let mut plan = Vec::new();
-        let mut events = Vec::new();
-        let mut add = |at_us, action| {
-            events.push((at_us, SimulationEvent::Client { client: plan.len() }));
-            plan.push(action);
-        };
+        let mut actions = Vec::new();
+        let mut add = |at_us, action| actions.push((at_us, action));
         for (number, job) in jobs.iter().enumerate() {
             let at = random.between(SECOND / 2, until_us * 3 / 4);
             add(at, ClientAction::Submit(number));
@@ -249,6 +264,21 @@ impl Clients {
         for _ in 0..random.between(5, 20) {
             add(random.between(SECOND, until_us), ClientAction::Read);
         }
+        Self::with_actions(jobs, settings, actions)
+    }
+
+    /// Returns clients that act at these times, and their events.
+    pub fn with_actions(
+        jobs: Vec<Job>,
+        settings: Vec<PoolSetting>,
+        actions: Vec<(u64, ClientAction)>,
+    ) -> (Self, Vec<(u64, SimulationEvent)>) {
+        let events = actions
+            .iter()
+            .enumerate()
+            .map(|(client, (at_us, _))| (*at_us, SimulationEvent::Client { client }))
+            .collect();
+        let plan: Vec<ClientAction> = actions.into_iter().map(|(_, action)| action).collect();
         let not_started = plan.len();
         let (pools, operations) = (BTreeSet::new(), BTreeMap::new());
         (Self { jobs, settings, pools, plan, operations, next: 0, not_started }, events)

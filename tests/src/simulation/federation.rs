@@ -15,11 +15,13 @@ use protocol::sku::Sku;
 use protocol::workload::Framework;
 
 use super::agents::AgentProcess;
+use super::busy;
 use super::clients::Clients;
 use super::clock::{Clock, MS, SECOND};
 use super::facts::{Fact, Short};
 use super::faults::Fault;
 use super::hazards::{Hazard, Hazards};
+use super::invariants::promises::Promises;
 use super::invariants::{Layout, NodeLayout};
 use super::judge::Judge;
 use super::links::Links;
@@ -67,6 +69,8 @@ pub(crate) struct Simulation {
     pub judge: Judge,
     pub held_binding: Option<HeldBinding>,
     pub calm: bool,
+    /// True in the scenario of [`busy`], where nothing fails except by a scheduled fault.
+    pub is_busy: bool,
     /// The processes that stay dead after the last fault.
     pub dead: BTreeSet<Process>,
     /// The dead clusters whose machines are switched off.
@@ -132,14 +136,22 @@ impl Simulation {
         let hazards = Hazards::new(&variation.included);
         let setup = &mut dice.setup;
         let configs: Vec<AgentConfig> = (0..AGENTS).map(|place| config(place, setup)).collect();
-        let settings = ReplicaSettings::new(setup, hazards);
+        let mut settings = ReplicaSettings::new(setup, hazards);
+        if variation.is_busy {
+            settings.limits = Default::default();
+        }
         let election_seed = setup.number();
         let replicas = (0..REPLICAS).map(|place| {
             let machine = Machine::new(SimDisk::new(), clock(setup));
             ReplicaProcess::new(place, machine, election_seed, &settings)
         });
         let replicas = replicas.collect();
-        let judge = Judge::new(&layout(&configs), trace);
+        let layout = layout(&configs);
+        let mut judge = Judge::new(&layout, trace);
+        let is_busy = variation.is_busy;
+        if is_busy {
+            judge.add(Promises::new(&layout, settings.reclaim_after_ms));
+        }
         let agents = configs.into_iter().enumerate().map(|(place, config)| {
             let disk = SimDisk::new();
             plant_on_disk(Process::Agent(place), &disk);
@@ -152,13 +164,18 @@ impl Simulation {
             }
         });
         let agents = agents.collect();
-        let schedule = Schedule::new(&mut dice.faults);
-        let (clients, acts) = Clients::new(&mut dice.clients, schedule, hazards);
+        let schedule = if is_busy { busy::SCHEDULE } else { Schedule::new(&mut dice.faults) };
+        let (clients, acts) =
+            if is_busy { busy::clients(&mut dice.clients) } else { Clients::new(&mut dice.clients, schedule, hazards) };
         let mut queue = Queue::default();
         for (at, event) in acts {
             queue.add(at, event);
         }
-        let faults = schedule.faults(&mut dice.faults, hazards, &variation.changed);
+        let faults = if is_busy {
+            busy::faults(&mut dice.faults)
+        } else {
+            schedule.faults(&mut dice.faults, hazards, &variation.changed)
+        };
         let kept = faults.iter().enumerate().filter(|(number, _)| !variation.without.contains(number));
         for (number, (at, fault)) in kept {
             queue.add(*at, SimulationEvent::Fault(number, *fault));
@@ -182,9 +199,10 @@ impl Simulation {
             judge,
             held_binding: None,
             calm: false,
+            is_busy,
             dead: BTreeSet::new(),
             switched_off: BTreeSet::new(),
-            has_long_texts: hazards.has(Hazard::SmallEntries),
+            has_long_texts: !is_busy && hazards.has(Hazard::SmallEntries),
             struck: vec![],
             hazards,
             skipped_us: 0,
@@ -195,12 +213,17 @@ impl Simulation {
 
     /// Runs until all work is done or an invariant is violated.
     pub fn run(&mut self) {
-        planted::take_rare_paths(Some((self.seed, self.hazards.forbidden_paths())));
+        if !self.is_busy {
+            planted::take_rare_paths(Some((self.seed, self.hazards.forbidden_paths())));
+        }
         self.plan_upgrades();
         for process in Process::all() {
             self.start(process);
         }
-        if self.hazards.has(Hazard::NewCoordinators) && self.seed.is_multiple_of(WORLDS_AN_OLDER_FEDERATION) {
+        if !self.is_busy
+            && self.hazards.has(Hazard::NewCoordinators)
+            && self.seed.is_multiple_of(WORLDS_AN_OLDER_FEDERATION)
+        {
             (0..AGENTS).for_each(|agent| self.recall_federation(agent));
         }
         while !self.done && self.judge.violation.is_none() {

@@ -8,6 +8,7 @@ use engine::lifecycle::Phase;
 use super::clock::SECOND;
 use super::facts::Fact;
 use super::faults::Fault;
+use super::invariants::oracle::Coverage;
 use super::invariants::{Invariant, Layout, all};
 
 /// The number of lines of the story that are kept for a violation.
@@ -77,6 +78,15 @@ impl Judge {
             phase: None,
             fault: None,
         }
+    }
+
+    /// Adds an invariant that only some simulations have.
+    pub fn add(&mut self, invariant: impl Invariant + 'static) {
+        self.invariants.push(Box::new(invariant));
+    }
+
+    pub fn coverage(&self) -> Coverage {
+        self.invariants.iter().flat_map(|invariant| invariant.coverage()).collect()
     }
 
     /// Notes a fault for the situations that follow it.

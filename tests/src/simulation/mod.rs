@@ -7,6 +7,7 @@
 //! of others. So no code here may depend on a real clock, the order of a hash map, or threads.
 
 mod agents;
+mod busy;
 mod calm;
 mod clients;
 mod clock;
@@ -44,6 +45,7 @@ mod upgrades;
 mod variation;
 
 pub use hazards::not_yet;
+pub use invariants::oracle::{Coverage, Trial};
 pub use judge::Violation;
 pub use reliability::{Detection, SEEDS_A_BUG, reliability_page};
 pub use shrink::{ShrunkSeed, shrink};
@@ -72,6 +74,8 @@ pub struct Report {
     pub events: u64,
     /// The combinations of a workload's phase, an event and a fault that occurred, as hashes.
     pub situations: BTreeSet<u32>,
+    /// How often the scheduling promises were put to the test, if the fleet was busy.
+    pub coverage: Coverage,
     /// The violated invariant, if there is one.
     pub violation: Option<Violation>,
     /// If an invariant is violated, all faults of the seed by number, with their times in µs.
@@ -93,6 +97,7 @@ pub fn run(seed: u64, trace: bool, variation: &Variation) -> Report {
         faults: world.struck.iter().map(|fault| format!("{fault:?}")).collect(),
         events: world.events,
         situations: std::mem::take(&mut world.judge.situations),
+        coverage: world.judge.coverage(),
         violation: world.judge.violation.take(),
         planned: vec![],
     };

@@ -56,6 +56,9 @@ impl Simulation {
     pub(super) fn operator_looks(&mut self) {
         let at = self.now_us + EVERY_US;
         self.queue.add(at, SimulationEvent::Operator);
+        if self.is_busy && !self.calm {
+            return;
+        }
         let replica = self.dice.operator.index(self.replicas.len());
         let Some(core) = self.replicas[replica].core.as_ref() else { return };
         let names: Vec<String> = self.agents.iter().map(|a| a.config.cluster.name.to_string()).collect();

@@ -137,7 +137,7 @@ impl Simulation {
         let waiting_for = "its members".repeat(if self.has_long_texts { 400 } else { 1 });
         self.queue
             .add(starting, SimulationEvent::Run { cluster, attempt, state: AttemptState::Starting { waiting_for } });
-        if random.chance(30) {
+        if random.chance(30) && !self.is_busy {
             let state = failed(FailureClass::Infrastructure, "a node went away");
             let at = starting + random.below(SECOND);
             return self.queue.add(at, SimulationEvent::Run { cluster, attempt, state });

@@ -11,6 +11,8 @@ pub struct Variation {
     pub changed: BTreeMap<usize, String>,
     /// Faults that occur although the product doesn't survive them yet ([`not_yet`](super::not_yet)).
     pub included: BTreeSet<String>,
+    /// Whether the fleet is full and faults are rare, so that the scheduling promises can be checked.
+    pub is_busy: bool,
 }
 
 impl Variation {
@@ -27,6 +29,9 @@ impl Variation {
         if !self.included.is_empty() {
             let names: Vec<&str> = self.included.iter().map(String::as_str).collect();
             text += &format!(" --include {}", names.join(","));
+        }
+        if self.is_busy {
+            text += " --busy";
         }
         text
     }
@@ -56,7 +61,8 @@ mod tests {
             without: [0, 1, 2, 4, 7, 8].into(),
             changed: [(3, "Pause".into()), (5, "Crash".into())].into(),
             included: ["FarDate".into()].into(),
+            is_busy: true,
         };
-        assert_eq!(variation.arguments(), " --without 0-2,4,7-8 --change 3=Pause,5=Crash --include FarDate");
+        assert_eq!(variation.arguments(), " --without 0-2,4,7-8 --change 3=Pause,5=Crash --include FarDate --busy");
     }
 }

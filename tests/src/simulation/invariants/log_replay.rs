@@ -18,12 +18,16 @@ pub(crate) struct LogReplay {
 }
 
 impl LogReplay {
+    pub fn state(&self) -> &State {
+        &self.state
+    }
+
     /// Processes a fact. `check` is called for each successful command with the states before and
     /// after it.
     pub fn observe(
         &mut self,
         fact: &Fact<'_>,
-        check: impl Fn(&State, &Command, &State) -> Result<(), String>,
+        check: impl FnMut(&State, &Command, &State) -> Result<(), String>,
     ) -> Result<(), String> {
         match fact {
             Fact::Committed { index, .. } if LogIndex(*index) > self.state.applied => {
@@ -45,7 +49,10 @@ impl LogReplay {
         }
     }
 
-    fn carry_out(&mut self, check: impl Fn(&State, &Command, &State) -> Result<(), String>) -> Result<(), String> {
+    fn carry_out(
+        &mut self,
+        mut check: impl FnMut(&State, &Command, &State) -> Result<(), String>,
+    ) -> Result<(), String> {
         while let Some(entry) = self.ahead.first_entry() {
             let index = *entry.key();
             if index.0 > self.state.applied.0 + 1 {

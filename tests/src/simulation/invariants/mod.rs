@@ -18,6 +18,9 @@ mod idle;
 mod log_replay;
 mod no_loss;
 mod one_live;
+#[path = "../../../../coordinator/engine/tests/promises/oracle/mod.rs"]
+pub(crate) mod oracle;
+pub(crate) mod promises;
 mod quotas;
 #[path = "../../../../coordinator/engine/tests/support/reference_division.rs"]
 mod reference_division;
@@ -43,6 +46,11 @@ pub(crate) trait Invariant {
 
     /// Processes a fact. The error describes a violation.
     fn observe(&mut self, at_us: u64, fact: &Fact<'_>) -> Result<(), String>;
+
+    /// Returns how often it put the scheduling promises to the test.
+    fn coverage(&self) -> oracle::Coverage {
+        oracle::Coverage::new()
+    }
 }
 
 /// The resources of a simulated node.

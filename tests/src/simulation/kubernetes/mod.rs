@@ -50,6 +50,7 @@ pub fn run_with(seed: u64, trace: bool, hazard: Option<Hazard>) -> Report {
                 seed,
                 variation: Variation::default(),
                 situations: BTreeSet::new(),
+                coverage: Default::default(),
                 hash: digest.0,
                 virtual_us: world.now_us,
                 faults: std::mem::take(&mut world.struck),

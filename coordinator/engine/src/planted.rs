@@ -3,12 +3,14 @@
 //! [`State::apply`] and [`plan_again`](crate::plan::plan_again) call the functions here, which
 //! change the input or the result.
 
+use std::collections::BTreeSet;
+
 use protocol::control::{AttemptState, Order};
 use protocol::errors::FailureClass;
 use protocol::ids::{ClusterName, CommandNumber, LogIndex, PoolName, Term, UnixMs, WorkloadKey};
 
 use crate::capacity::Capacity;
-use crate::commands::{Applied, Command, end_attempt};
+use crate::commands::{Applied, Command, Preemption, end_attempt};
 use crate::effects::Effect;
 use crate::level::Level;
 use crate::lifecycle::Phase;
@@ -42,6 +44,16 @@ pub const BUGS_WITH_AGENTS: &[(&str, &str)] = &[
     ("forget-deleted", "a late copy of a submission creates a deleted workload again"),
     ("launch-without-last", "a launch leaves out the last group of the gang"),
     ("reuse-number", "two commands for an agent have the same number"),
+];
+
+/// More of them, which keep owed capacity from arriving. The oracle of the scheduling promises finds them.
+pub const BUGS_ON_FULL_FLEETS: &[(&str, &str)] = &[
+    ("wait-for-quiet", "nothing is preempted in a cluster in which anything has just ended"),
+    ("count-unplaceable", "demand that can't be placed counts towards entitlements"),
+    ("reclaim-in-turn", "one gang preempts at a time, each after a new delay"),
+    ("lack-only-gpus", "a gang with GPUs preempts no job without any"),
+    ("limit-blocked", "only the first 32 distinct gangs may preempt"),
+    ("limit-victims", "a gang preempts at most 256 attempts"),
 ];
 
 /// Applies a command with a bug.
@@ -143,7 +155,34 @@ pub(crate) fn plan(
         }
         _ => {}
     }
-    make_plan(&state, capacity, (memory, cache), at, limits)
+    let mut plan = make_plan(&state, capacity, (memory, cache), at, limits);
+    if bug == "reclaim-in-turn" {
+        let is_recent = |ended_at: UnixMs| at.0 < ended_at.0 + memory.reclaim_after_ms;
+        let mut attempts = state.workloads().flat_map(|workload| &workload.attempts);
+        let waits = attempts.any(|attempt| attempt.is_preempted() && attempt.ended_at.is_none_or(is_recent));
+        plan.preemptions.truncate(usize::from(!waits));
+    }
+    plan.preemptions.retain(|preemption| !prevents(bug, &state, preemption, at));
+    plan
+}
+
+/// Returns true if a planner with this bug would not find a preemption.
+fn prevents(bug: &str, state: &State, preemption: &Preemption, at: UnixMs) -> bool {
+    let Some(gang) = state.workload(&preemption.by) else { return false };
+    let mut victims = preemption.victims.iter().filter_map(|victim| state.workload(&victim.key));
+    let uses_gpus = |workload: &Workload| workload.spec.gang().iter().any(|group| group.each.gpu_milli > 0);
+    match bug {
+        "wait-for-quiet" => victims
+            .filter_map(Workload::live_attempt)
+            .any(|victim| state.recently_ended(at).any(|(_, ended)| ended.cluster == victim.cluster)),
+        "lack-only-gpus" => uses_gpus(gang) && !victims.all(uses_gpus),
+        "limit-blocked" => {
+            let earlier = state.workloads().filter(|other| other.phase == Phase::Queued && other.order < gang.order);
+            earlier.map(|other| other.spec.gang()).collect::<BTreeSet<_>>().len() >= 32
+        }
+        "limit-victims" => preemption.victims.len() > 256,
+        _ => false,
+    }
 }
 
 /// Returns the command as if it had been planned in this term.

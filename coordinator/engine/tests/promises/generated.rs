@@ -11,6 +11,7 @@ use super::oracle::{Coverage, Trial};
 use super::world::World;
 
 const LEAVES: [&str; 4] = ["a", "b", "c", "d"];
+const SWEEP: usize = 40;
 /// Longer than any deadline in these histories.
 const QUIET_MS: u64 = 30_000;
 
@@ -27,7 +28,12 @@ struct Pool {
 
 #[derive(Debug, Clone)]
 enum Event {
-    Submit { copies: usize, job: String },
+    Submit {
+        copies: usize,
+        job: String,
+    },
+    /// Many distinct jobs without GPUs, of which few fit at a time.
+    Sweep(&'static str),
     Cancel(Index),
 }
 
@@ -90,8 +96,9 @@ fn job() -> impl Strategy<Value = String> {
 
 pub fn history() -> impl Strategy<Value = History> {
     let event = prop_oneof![
-        6 => (select(&[1, 1, 1, 2, 3, 8][..]), job()).prop_map(|(copies, job)| Event::Submit { copies, job }),
-        1 => any::<Index>().prop_map(Event::Cancel),
+        80 => (select(&[1, 1, 1, 2, 3, 8][..]), job()).prop_map(|(copies, job)| Event::Submit { copies, job }),
+        1 => select(&LEAVES[..]).prop_map(Event::Sweep),
+        12 => any::<Index>().prop_map(Event::Cancel),
     ];
     let lags = (select(&[0, 200, 700][..]), select(&[0, 100, 500][..]), select(&[0, 100, 200][..]));
     (
@@ -161,6 +168,12 @@ impl History {
                 Event::Submit { copies, job } => {
                     (jobs..jobs + copies).for_each(|number| world.submit(&format!("j{number}"), job));
                     jobs += copies;
+                }
+                Event::Sweep(pool) => {
+                    for number in jobs..jobs + SWEEP {
+                        world.submit(&format!("j{number}"), &format!("pool={pool} w=1x40cpu mib={}", 100 + number));
+                    }
+                    jobs += SWEEP;
                 }
                 Event::Cancel(job) if jobs > 0 => world.cancel(&format!("j{}", job.index(jobs))),
                 Event::Cancel(_) => {}

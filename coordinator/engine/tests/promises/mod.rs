@@ -7,6 +7,8 @@ mod cases;
 mod generated;
 mod handover;
 mod oracle;
+#[cfg(feature = "planted")]
+mod planted;
 mod sizes;
 mod story;
 mod world;

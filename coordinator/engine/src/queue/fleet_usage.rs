@@ -55,7 +55,7 @@ pub(crate) fn fleet_usage(
     if !context.state.pools.is_unconfigured() {
         add_just_released(&mut usage.fleet, context, targets, &usage.usable);
         // Below that level, replicas check preemptions against all demand.
-        if context.state.level >= Level(7) {
+        if context.state.level >= Level(7) && !protocol::planted::is("count-unplaceable") {
             usage.remove_unplaceable(context, targets, rooms);
             usage.cap_models();
         }

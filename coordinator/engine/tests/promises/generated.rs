@@ -150,6 +150,9 @@ impl History {
 
     fn pass(&self, world: &mut World, tenths: u64) {
         for _ in 0..tenths {
+            if world.violation.is_some() {
+                return;
+            }
             if self.has_churn && world.now_ms.is_multiple_of(600) {
                 world.submit(&format!("churn{}", world.now_ms), "w=1x1cpu runs=500");
             }

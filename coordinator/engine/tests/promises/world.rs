@@ -173,8 +173,12 @@ impl World {
         self.apply(Command::Cancel { key: key(name) });
     }
 
+    /// Runs for this long, or until a promise is broken.
     pub fn run(&mut self, ms: u64) {
-        (0..ms / TICK_MS).for_each(|_| self.tick());
+        let until_ms = self.now_ms + ms;
+        while self.now_ms < until_ms && self.violation.is_none() {
+            self.tick();
+        }
     }
 
     /// Runs until something is preempted.
@@ -249,7 +253,8 @@ impl World {
     }
 
     fn is_plan_due(&self) -> bool {
-        self.has_changed || self.now_ms >= self.planned_ms + IDLE_MS
+        let is_requested = self.memory.next_plan().is_some_and(|at| at.0 <= self.now_ms);
+        is_requested || self.has_changed || self.now_ms >= self.planned_ms + IDLE_MS
     }
 
     fn plan(&mut self) {

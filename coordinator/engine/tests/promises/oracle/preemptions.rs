@@ -84,7 +84,7 @@ impl Handovers {
         }
         let moving = preemption.victims.iter().filter(|_| preemption.moves).map(|victim| (&victim.key, Trial::Moved));
         for (key, trial) in moving.chain([(gang, Trial::Handover)]) {
-            let workload = Arc::clone(&state.workloads[key]);
+            let Some(workload) = state.workloads.get(key).cloned() else { continue };
             let handover = Handover { workload, trial, decided_ms: now_ms, blocked_ms: now_ms, is_excused: false };
             self.pending.insert(handover.workload.uid, handover);
         }
@@ -147,8 +147,12 @@ pub fn protected_until(state: &State, workload: &Workload, attempt: &Attempt) ->
 pub fn check_min_run_times(preemption: &Preemption, state: &State) -> Result<Vec<Trial>, Violation> {
     let mut trials = vec![];
     for victim in &preemption.victims {
-        let workload = &state.workloads[&victim.key];
+        let Some(workload) = state.workload(&victim.key) else { continue };
         let attempt = workload.attempts.last().expect("a victim has an attempt");
+        // It ended by itself while the plan was being made.
+        if attempt.stopping.as_ref().is_none_or(|stop| stop.at < state.now) || !attempt.is_preempted() {
+            continue;
+        }
         let is_backfill = attempt.decision.bypassed.iter().any(|holder| holder.uid == preemption.by_uid);
         let Some(until_ms) = protected_until(state, workload, attempt).filter(|_| !is_backfill) else { continue };
         if state.now.0 < until_ms {

@@ -53,7 +53,7 @@ pub(crate) fn fleet_usage(
     held.values().for_each(|held| fleet.add_all(held));
     let mut usage = FleetUsage { usable, fleet, held, demands, unplaceable: BTreeSet::new() };
     if !context.state.pools.is_unconfigured() {
-        add_just_released(&mut usage.fleet, context, targets, &usage.usable);
+        correct_for_lag(&mut usage.fleet, context, targets, &usage.usable);
         // Below that level, replicas check preemptions against all demand.
         if context.state.level >= Level(7) && !protocol::planted::is("count-unplaceable") {
             usage.remove_unplaceable(context, targets, rooms);
@@ -113,19 +113,21 @@ impl FleetUsage {
 
 /// Adds what attempts have released and the frames still show as used. Otherwise all entitlements would dip until
 /// the next frame, and a gang would lose its reservation just when its nodes become free.
-fn add_just_released(
+///
+/// A frame can also show an end before the log has it. That capacity must not count as both free and held.
+fn correct_for_lag(
     fleet: &mut Amounts,
     PlanContext { state, now }: PlanContext<'_>,
     targets: &TargetClusters<'_>,
     usable: &BTreeSet<ClusterName>,
 ) {
-    let mut released = state.recently_released(usable, now).peekable();
-    if released.peek().is_none() {
-        return;
-    }
+    let mut released = state.recently_released(usable, now);
     // No frame says which ends it includes, but together they bound what can be missing.
     let mut missing = Amounts::default();
     targets.values().filter(|target| is_usable(target)).for_each(|target| missing.add_all(target.free_or_used()));
+    let mut twice = fleet.clone();
+    twice.take_all(&missing);
+    fleet.take_all(&twice);
     missing.take_all(fleet);
     while !missing.is_empty()
         && let Some(released) = released.next()

@@ -159,9 +159,9 @@ impl Ledger<'_> {
             let kept = self.reserved_against(pool, request).map_or(0, |reserved| reserved.gang.of(resource));
             let held = self.held(pool).of(resource);
             let wanted = held.saturating_add(needs);
-            let is_lent = || wanted <= most || self.static_owner(pool, resource, needs).is_none();
-            let borrows = || request.borrows && (kept == 0 || request.may_backfill()) && is_lent();
-            (wanted.saturating_add(kept) > most && !borrows())
+            let borrows = request.borrows && (kept == 0 || request.may_backfill());
+            // Even an entitled gang leaves STATIC reservations free: its part is with the pools that have borrowed it.
+            ((wanted.saturating_add(kept) > most && !borrows) || self.static_owner(pool, resource, needs).is_some())
                 .then(|| Shortfall { kept, ..shortfall(pool, QuotaBound::Entitlement, resource, most, held, needs) })
         })
     }

@@ -4,9 +4,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use protocol::ids::PoolName;
-use protocol::pool::{Lending, Resource};
+use protocol::pool::{Amounts, Lending, Resource};
 
 use super::ledger::{Ledger, PoolAmounts, of};
+use crate::state::pools::Pools;
 
 /// The unused STATIC reservations, by resource.
 pub(super) type UnusedReservations = BTreeMap<Resource, Unused>;
@@ -21,18 +22,52 @@ pub(super) struct Unused {
     idle: u64,
 }
 
+impl Unused {
+    fn owner(&self, pools: &Pools, borrower: &PoolName, more: u64) -> Option<&PoolName> {
+        let own: u64 = pools.with_ancestors(borrower).filter_map(|pool| self.by_pool.get(pool)).sum();
+        if more <= own.max(self.idle.saturating_sub(self.total - own)) {
+            return None;
+        }
+        self.by_pool.keys().find(|owner| pools.with_ancestors(borrower).all(|pool| pool != *owner))
+    }
+}
+
 impl Ledger<'_> {
     /// Returns a pool whose STATIC reservation would no longer be free if `borrower` took this much more.
     pub(crate) fn static_owner(&self, borrower: &PoolName, resource: &Resource, more: u64) -> Option<&PoolName> {
-        let unused = self.unused.get_or_init(|| self.unused_reservations()).get(resource)?;
-        let own: u64 = self.pools.with_ancestors(borrower).filter_map(|pool| unused.by_pool.get(pool)).sum();
-        if more <= unused.idle.saturating_sub(unused.total - own) {
-            return None;
-        }
-        unused.by_pool.keys().find(|owner| self.pools.with_ancestors(borrower).all(|pool| pool != *owner))
+        self.unused_now().get(resource)?.owner(self.pools, borrower, more)
     }
 
-    fn unused_reservations(&self) -> UnusedReservations {
+    /// Returns a resource of which a pool would take from a STATIC reservation, even once `released` and all that is
+    /// ending are gone.
+    pub(crate) fn static_shortage<'m>(
+        &self,
+        pool: &PoolName,
+        more: &'m Amounts,
+        released: &PoolAmounts,
+    ) -> Option<&'m Resource> {
+        if self.unused_now().is_empty() {
+            return None;
+        }
+        let mut held = self.held.clone();
+        self.ending
+            .iter()
+            .chain(released)
+            .for_each(|(leaf, gone)| held.entry(leaf.clone()).or_default().take_all(gone));
+        let later = self.unused_reservations(&held, &PoolAmounts::new());
+        let is_short = |(resource, more): &(&Resource, u64)| {
+            // A gang that only replaces work of its own pool makes nothing worse.
+            of(released, pool).of(resource) < *more
+                && later.get(resource).is_some_and(|unused| unused.owner(self.pools, pool, *more).is_some())
+        };
+        more.iter().find(is_short).map(|(resource, _)| resource)
+    }
+
+    fn unused_now(&self) -> &UnusedReservations {
+        self.unused.get_or_init(|| self.unused_reservations(&self.held, &self.ending))
+    }
+
+    fn unused_reservations(&self, held: &PoolAmounts, ending: &PoolAmounts) -> UnusedReservations {
         let pools = self.pools;
         let mut reservations = vec![];
         for (pool, spec) in pools.all() {
@@ -45,25 +80,26 @@ impl Ledger<'_> {
         }
         reservations.sort_by_cached_key(|(pool, ..)| Reverse(pools.with_ancestors(pool).count()));
         let mut covered = PoolAmounts::new();
-        for (leaf, held) in &self.held {
+        for (leaf, held) in held {
             pools.with_ancestors(leaf).for_each(|above| covered.entry(above.clone()).or_default().add_all(held));
         }
         for (pool, resource, reserved) in reservations {
             let part = reserved.min(self.entitled(pool).of(resource)).saturating_sub(of(&covered, pool).of(resource));
+            let unused = all.entry(resource.clone()).or_default();
             if part == 0 {
                 continue;
             }
             pools
                 .with_ancestors(pool)
                 .for_each(|above| covered.entry(above.clone()).or_default().add(resource.clone(), part));
-            let unused = all.entry(resource.clone()).or_default();
+
             unused.by_pool.insert(pool.clone(), part);
             unused.total += part;
         }
         for (resource, unused) in &mut all {
             let sum = |all: &PoolAmounts| all.values().map(|amounts| amounts.of(resource)).fold(0, u64::saturating_add);
-            let changing_hands = sum(&self.claimed).min(sum(&self.ending));
-            unused.idle = self.fleet.of(resource).saturating_sub(sum(&self.held).saturating_sub(changing_hands));
+            let changing_hands = sum(&self.claimed).min(sum(ending));
+            unused.idle = self.fleet.of(resource).saturating_sub(sum(held).saturating_sub(changing_hands));
         }
         all
     }

@@ -306,13 +306,17 @@ impl<'s, 'a> Search<'s, 'a> {
         true
     }
 
-    /// Returns a pool and a resource of which the gang lacks quota despite the victims so far.
-    fn lacking<'m>(&self, held: &'m Amounts) -> Option<(&'s PoolName, &'m Resource)> {
+    /// Returns a pool and a resource of which the gang lacks quota despite the victims so far. Without a pool, any
+    /// victim helps: STATIC reservations leave too little.
+    fn lacking<'m>(&self, held: &'m Amounts) -> Option<(Option<&'s PoolName>, &'m Resource)> {
         let Query { rights, scope, .. } = *self.query;
         let released = &self.selection.released;
         let may_replace = rights.state.level >= Level(7) && scope.is_some_and(|scope| !scope.other_pools);
         let entitlement = rights.exceeded_entitlement(held, released, may_replace);
-        entitlement.map(|resource| (&rights.by.pool, resource)).or_else(|| rights.exceeded_limit(held, released))
+        let of_pool =
+            entitlement.map(|resource| (&rights.by.pool, resource)).or_else(|| rights.exceeded_limit(held, released));
+        let of_fleet = || Some((None, rights.ledger.static_shortage(&rights.by.pool, held, released)?));
+        of_pool.map(|(pool, resource)| (Some(pool), resource)).or_else(of_fleet)
     }
 
     /// Adds victims in any surveyed cluster until the gang has quota. Returns false if there are too few.
@@ -338,8 +342,9 @@ impl<'s, 'a> Search<'s, 'a> {
             let is_freed = offers.iter().any(|(offer, cluster)| {
                 let other = others.get(cluster);
                 let candidate = &other.unwrap_or(self.trial.survey).candidates.all[offer.candidate];
-                let helps = pools.with_ancestors(&candidate.workload.pool).any(|above| above == pool)
-                    && holds_any(&candidate.members, resource);
+                let helps =
+                    pools.with_ancestors(&candidate.workload.pool).any(|above| pool.is_none_or(|pool| above == pool))
+                        && holds_any(&candidate.members, resource);
                 let is_added = helps
                     && match other {
                         Some(survey) => self.selection.push(*cluster, &survey.candidates, *offer).is_some(),

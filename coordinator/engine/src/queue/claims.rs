@@ -12,13 +12,14 @@ use protocol::ids::{Uid, UnixMs};
 use protocol::placement::members;
 use protocol::workload::GroupNeed;
 
-use super::SchedulingPass;
 use super::candidates::Place;
 use super::fleet_usage::is_usable;
 use super::models::Allowed;
 use super::request::PlacementRequest;
 use super::reservations::ReservationAccess;
 use super::room::View;
+use super::survey::expected_exit;
+use super::{PlanContext, SchedulingPass};
 use crate::lifecycle::Phase;
 use crate::placement::clusters::{TargetCluster, TargetClusters};
 use crate::placement::evaluation::evaluate_on;
@@ -162,7 +163,9 @@ impl<'a> SchedulingPass<'a> {
                         .last
                         .and_then(|uid| state.workload_by_uid(uid)?.live_attempt()?.ending().next())
                         .is_none();
-                if self.bind_claim(&request, stored, cluster, assignments) || is_overdue {
+                if self.bind_claim(&request, stored, cluster, assignments)
+                    || (is_overdue && !self.awaits_limit(gang, stored))
+                {
                     return None;
                 }
             }
@@ -175,6 +178,19 @@ impl<'a> SchedulingPass<'a> {
             Arc::make_mut(&mut stored).unconfirmed = vec![];
         }
         Some(ActiveClaim { gang, stored, cluster, withheld: vec![] })
+    }
+
+    /// Returns true if a claim exceeds a limit only until attempts are gone that are ending, wherever they run.
+    fn awaits_limit(&self, gang: &Workload, claim: &Claim) -> bool {
+        let PlanContext { state, now } = self.context;
+        let held = holds(&claim.placement);
+        let Some(limit) = self.ledger.over_limit(&gang.pool, &held) else { return false };
+        let ending = self.usable.iter().flat_map(|cluster| state.ending_in(cluster)).filter(|(workload, attempt)| {
+            state.pools.with_ancestors(&workload.pool).any(|pool| *pool == limit.pool)
+                && expected_exit(workload, attempt, now).is_some()
+        });
+        let freed = holds(ending.flat_map(|(_, attempt)| attempt.ending())).of(&limit.resource);
+        limit.held.saturating_sub(freed).saturating_add(limit.needs) <= limit.most
     }
 
     fn bind_claim(

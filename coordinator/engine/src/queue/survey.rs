@@ -297,7 +297,7 @@ impl<'a> Survey<'a> {
 }
 
 /// Returns by when the ending members of an attempt will be gone, if it has any and they are not long overdue.
-fn expected_exit(workload: &Workload, attempt: &Attempt, now: UnixMs) -> Option<UnixMs> {
+pub(super) fn expected_exit(workload: &Workload, attempt: &Attempt, now: UnixMs) -> Option<UnixMs> {
     let end = |not_before| match attempt.stop {
         Some(_) => workload.stopped_by(attempt, not_before),
         None => workload.shrunk_by(attempt, not_before),

@@ -1,8 +1,11 @@
 //! Situations on a full, busy fleet in which a planner easily breaks a promise.
 
+use engine::reasons::WaitRule;
+
 use super::agent::Lags;
 use super::oracle::SLACK_MS;
 use super::world::{LAGS, World};
+use crate::support::uid;
 
 pub const DELAY_MS: u64 = 3_000;
 /// The deadline of an owed job whose victims have the default grace period, and a second for the oracle to notice.
@@ -196,6 +199,8 @@ fn static_reservation_is_not_lent() {
         world.submit_many("long", 16, "pool=b w=1x1");
         world.run(OWED_MS);
         world.assert_running("long", 10);
+        let rule = world.waiting().remove(&uid("long10")).unwrap().rule;
+        assert!(matches!(rule, Some(WaitRule::StaticReservation { .. })), "{rule:?}");
     }
 }
 

@@ -82,3 +82,19 @@ fn cancelled_gang_releases_its_room() {
         world.assert_running("fast", 1);
     }
 }
+
+#[test]
+fn gang_keeps_its_room_until_its_limit_allows_it() {
+    for lags in LAGS {
+        let mut world = World::new(&["1xH100 1xL4"], DELAY_MS, lags);
+        world.pool("a", "gpu=12/12");
+        world.pool("b", "");
+        world.start_on(0, "borrower", "pool=b w=1x8xH100");
+        world.start_on(1, "slow", "pool=a w=1x8xL4 grace=20000");
+        world.cancel("slow");
+        world.submit("gang", "pool=a w=1x8xH100");
+        world.run(22_000);
+        world.assert_running("gang", 1);
+        assert_eq!(world.victims, 1);
+    }
+}

@@ -23,7 +23,7 @@ fn each_of_200_pools_gets_a_reservation() {
     let mut world = one_gang_per_pool(200, 30_000);
     world.run(3_000);
     world.assert_running("borrower", 200);
-    assert_eq!(world.waiting.values().filter(|waiting| waiting.reserved.is_some()).count(), 200);
+    assert_eq!(world.waiting().values().filter(|waiting| waiting.reserved.is_some()).count(), 200);
 }
 
 #[test]

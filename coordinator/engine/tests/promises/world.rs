@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use engine::capacity::{Capacity, NodeCapacity};
 use engine::commands::{Binding, Command, Expect};
-use engine::plan::{PlanCache, PlanLimits, PlannerMemory, plan_again};
+use engine::plan::{PlanCache, PlanLimits, PlannerMemory, plan_again, plan_on};
 use engine::reasons::{Decision, Waiting};
 use engine::{Level, State};
 use protocol::control::{GroupPlacement, NodeShare};
@@ -37,8 +37,7 @@ pub struct World {
     pub violation: Option<Violation>,
     /// The number of attempts that were preempted or shrunk.
     pub victims: usize,
-    /// The explanations of the last plan.
-    pub waiting: BTreeMap<Uid, Waiting>,
+
     agents: Vec<Agent>,
     programs: BTreeMap<Uid, Program>,
     capacity: Capacity,
@@ -87,7 +86,7 @@ impl World {
             oracle: Oracle::new(fleet, reclaim_after_ms),
             violation: None,
             victims: 0,
-            waiting: BTreeMap::new(),
+
             agents,
             programs: BTreeMap::new(),
             capacity: Capacity::default(),
@@ -219,6 +218,11 @@ impl World {
         assert_eq!(self.running(prefix), count, "running jobs named {prefix}*\n{}", self.story());
     }
 
+    /// Returns the explanations of a plan that is made now.
+    pub fn waiting(&self) -> BTreeMap<Uid, Waiting> {
+        plan_on(&self.state, &self.capacity, &self.memory, UnixMs(self.now_ms), MAX_BINDINGS).waiting
+    }
+
     /// Returns the last events, up to the violation if there is one.
     pub fn story(&self) -> String {
         self.story[self.story.len().saturating_sub(STORY_LINES)..].join("\n")
@@ -258,7 +262,7 @@ impl World {
     }
 
     fn plan(&mut self) {
-        let limits = PlanLimits::of(MAX_BINDINGS);
+        let limits = PlanLimits { bindings: MAX_BINDINGS, explained: 0 };
         let plan =
             plan_again(&self.state, &self.capacity, (&self.memory, &mut self.cache), UnixMs(self.now_ms), limits);
         let bindings = plan.bindings.into_iter().map(Box::new).map(Command::Bind);
@@ -267,7 +271,7 @@ impl World {
         let grants = plan.credit_grants.into_iter().map(Box::new).map(Command::GrantCredit);
         self.proposed = Some(bindings.chain(preemptions).chain(growths).chain(grants).collect());
         self.memory = plan.memory;
-        self.waiting = plan.waiting;
+
         self.planned_ms = self.now_ms;
         self.has_changed = false;
     }

@@ -7,6 +7,7 @@ use engine::commands::Preemption;
 use protocol::ids::Uid;
 use protocol::workload::GroupNeed;
 
+use super::quotas::is_within_limits;
 use super::snapshot::{Job, Site, Snapshot, dimensions};
 
 /// How long a claim may outlast the ends for which it waits, because of late frames and plans.
@@ -98,7 +99,10 @@ impl Claims {
             let usable = job.gang.iter().flat_map(|group| {
                 fleet.nodes_for(site, group).filter(|node| fleet.slots(*node, snapshot.used_later[*node], group) > 0)
             });
-            let nodes: Vec<usize> = usable.filter(|node| ending.contains(node)).collect();
+            // It may claim free nodes while it waits for its limit.
+            let is_within = |held| is_within_limits(snapshot.state, job.pool(), held, &job.needs_at(site));
+            let awaits_limit = is_within(&snapshot.held_later) && !is_within(&snapshot.held);
+            let nodes: Vec<usize> = usable.filter(|node| awaits_limit || ending.contains(node)).collect();
             if nodes.is_empty() {
                 continue;
             }

@@ -155,7 +155,11 @@ pub fn check_static_reservations(
     for resource in members.iter().flat_map(|group| amounts(group.each, group.sku.as_ref()).0.into_keys()) {
         let kept = kept_from(snapshot.state, &workload.pool, &snapshot.held, &resource);
         let free = snapshot.fleet.total.of(&resource).saturating_sub(used.of(&resource));
-        if free < kept {
+        let is_own = path(snapshot.state, &workload.pool).any(|pool| {
+            let quota = spec(snapshot.state, pool).quota(&resource);
+            quota.lending == Lending::Static && snapshot.held.of(pool, &resource) <= quota.reservation
+        });
+        if free < kept && !is_own {
             let what = format!("{} leaves {free} of {resource} free, but {kept} is reserved", workload.key);
             Promise::StaticReservationsStayFree.broken(what)?;
         }

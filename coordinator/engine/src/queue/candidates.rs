@@ -3,7 +3,7 @@
 //! The gang must fit its pool's quota first. Then each cluster is evaluated: a feasible one gets a score, and the
 //! obstacles of some others are recorded with the decision.
 
-use protocol::pool::Amounts;
+use protocol::pool::{Amounts, Resource};
 use protocol::workload::GroupNeed;
 
 use super::SchedulingPass;
@@ -17,6 +17,7 @@ use crate::placement::decision::NamedClusters;
 use crate::placement::evaluation::{FeasibleCluster, obstacles, place_gang};
 use crate::placement::fit::GroupAssignment;
 use crate::quota::admission::AdmissionRequest;
+use crate::state::Workload;
 use crate::state::reasons::{Candidate, Decision, ReservationHolder, Shortfall};
 use crate::state::usage::{holds, needs};
 
@@ -92,13 +93,25 @@ impl<'a> SchedulingPass<'a> {
         let mut all = Vec::from_iter(self.ledger.bypassed(&request.class.pool, held, request.admission).cloned());
         for row in assignments.iter().flat_map(|assignment| assignment.nodes.keys()) {
             let holder = self.reservations.holder_against(target.free_capacity.reserved_for(*row), &request.access);
-            all.extend(
-                holder.into_iter().chain(self.earmarks.against(request, target, *row)).map(|gang| gang.as_holder()),
-            );
+            let gangs = holder.into_iter().chain(self.earmarks.against(request, target, *row));
+            all.extend(gangs.filter(|gang| !self.would_strand(gang, request)).map(Workload::as_holder));
         }
         all.sort();
         all.dedup();
         all
+    }
+
+    /// Returns true if a gang without GPUs would be preempted for a workload as soon as it had taken its place. So that
+    /// is no backfill, or the two would preempt each other for ever.
+    fn would_strand(&self, gang: &Workload, request: &PlacementRequest<'a>) -> bool {
+        if request.class.total.gpu_milli == 0 || gang.pool == request.class.pool {
+            return false;
+        }
+        let needs = needs(&gang.spec.gang());
+        let reserved =
+            self.context.state.pools.spec(&gang.pool).map_or(0, |spec| spec.quota(&Resource::Cpu).reservation);
+        let cpu = self.ledger.will_hold(&gang.pool, &Resource::Cpu).saturating_add(needs.of(&Resource::Cpu));
+        needs.of(&Resource::Gpu) == 0 && cpu > reserved
     }
 
     /// Allocates capacity and quota to a workload.

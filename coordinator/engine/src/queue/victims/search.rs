@@ -125,6 +125,7 @@ impl<'a> Query<'_, 'a> {
             let trial = Trial::new(&mut survey, self.target, &shapes, self.access);
             let mut search =
                 Search { query: self, offers: &offers, strategy, trial, selection: Selection::new(self.rights) };
+            search.selection.merges_members = strategy == Strategy::LargestVictims;
             let assignments = search.run(surveys);
             *work += search.trial.work;
             was_hindered |= search.selection.was_hindered || assignments.is_ok();

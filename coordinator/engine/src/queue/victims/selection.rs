@@ -75,6 +75,8 @@ pub(super) struct Selection<'s, 'a> {
     removed: BTreeMap<Uid, Vec<GroupPlacement>>,
     /// Whether a candidate was denied, so that another order might succeed.
     pub(super) was_hindered: bool,
+    /// Whether all that an elastic attempt loses counts as one victim, which may be its pool's last.
+    pub(super) merges_members: bool,
 }
 
 impl<'s, 'a> Selection<'s, 'a> {
@@ -87,6 +89,7 @@ impl<'s, 'a> Selection<'s, 'a> {
             largest: BTreeMap::new(),
             removed: BTreeMap::new(),
             was_hindered: false,
+            merges_members: false,
         }
     }
 
@@ -175,7 +178,11 @@ impl<'s, 'a> Selection<'s, 'a> {
         let released = of(&self.released, &pick.workload.pool);
         let goes_last = self.is_largest(pick) || !pick.offer.tier.is_unconditional;
         let Some(largest) = pick.largest_before.filter(|_| !goes_last).map(|index| &self.picks[index]) else {
-            return pick.is_allowed(self.rights, released);
+            let mut others = Cow::Borrowed(released);
+            if let Some(own) = self.removed.get(&pick.workload.uid).filter(|_| self.merges_members) {
+                others.to_mut().take_all(&holds(own));
+            }
+            return pick.is_allowed(self.rights, &others);
         };
         let mut earlier = released.clone();
         earlier.take_all(&largest.held);

@@ -63,6 +63,10 @@ impl<'a> SchedulingPass<'a> {
             let Some(best) = next else { break };
             let target = self.placer.targets.get(&best.cluster).expect("a feasible cluster has joined");
             let held = would_hold(target, &allowed.gang, &best.assignments);
+            if self.ledger.awaits_end_report(&held) {
+                rejected = Some(best);
+                continue;
+            }
             let Some(shortfall) = self.ledger.shortfall(&request.class.pool, &held, admission) else {
                 let bypassed = self.bypassed(request, target, &best.assignments, &held);
                 return Ok(Place { best: best.clone(), allowed, evaluations, bypassed });

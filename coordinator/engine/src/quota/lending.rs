@@ -20,6 +20,8 @@ pub(super) struct Unused {
     total: u64,
     /// The amount that is idle now, and stays so after all claims.
     idle: u64,
+    /// The amount that no attempt holds.
+    unheld: u64,
 }
 
 impl Unused {
@@ -63,6 +65,12 @@ impl Ledger<'_> {
         more.iter().find(is_short).map(|(resource, _)| resource)
     }
 
+    /// Returns true if a gang needs capacity that only a frame shows as free so far, and that may turn out to belong to a
+    /// STATIC reservation once the end of its holder is known.
+    pub(crate) fn awaits_end_report(&self, more: &Amounts) -> bool {
+        self.unused_now().iter().any(|(resource, unused)| more.of(resource) > unused.unheld)
+    }
+
     fn unused_now(&self) -> &UnusedReservations {
         self.unused.get_or_init(|| self.unused_reservations(&self.held, &self.ending))
     }
@@ -98,6 +106,7 @@ impl Ledger<'_> {
         }
         for (resource, unused) in &mut all {
             let sum = |all: &PoolAmounts| all.values().map(|amounts| amounts.of(resource)).fold(0, u64::saturating_add);
+            unused.unheld = self.fleet.of(resource).saturating_sub(sum(held).saturating_sub(sum(&self.claimed)));
             let changing_hands = sum(&self.claimed).min(sum(ending));
             unused.idle = self.fleet.of(resource).saturating_sub(sum(held).saturating_sub(changing_hands));
         }

@@ -227,3 +227,25 @@ fn owner_reclaims_beside_a_static_reservation() {
     world.assert_running("owner", 1);
     world.assert_running("borrower", 0);
 }
+
+#[test]
+fn static_reservation_stays_free_after_its_job() {
+    for lags in LAGS {
+        let mut world = reserved_for_a(1, lags);
+        world.pool("a", "gpu=8/-/1/static");
+        world.start_on(0, "owner", "pool=a w=1x8xH100 runs=2000");
+        world.submit("borrower", "pool=b w=1x8");
+        world.run(OWED_MS);
+        world.assert_running("borrower", 0);
+    }
+}
+
+#[test]
+fn elastic_job_can_be_the_last_victim() {
+    let mut world = reserved_for_a(2, Lags::default());
+    world.submit("elastic", "pool=b w=1..4x3");
+    world.run(5_000);
+    world.submit("owner", "pool=a w=1x6");
+    world.run(OWED_MS);
+    world.assert_running("owner", 1);
+}

@@ -52,6 +52,8 @@ pub struct History {
     has_churn: bool,
     /// Each event, and the tenths of a second until the next.
     events: Vec<(Event, u64)>,
+    /// Whether it begins with a gang that waits for a consolidation.
+    is_fragmented: bool,
 }
 
 /// Returns one of the words with this probability, else none.
@@ -110,17 +112,21 @@ pub fn history() -> impl Strategy<Value = History> {
         lags.prop_map(|(frame_ms, report_ms, plan_ms)| Lags { frame_ms, report_ms, plan_ms }),
         any::<bool>(),
         prop::collection::vec((event, select(&[0, 1, 5, 12, 30, 70][..])), 1..36),
+        prop::bool::weighted(0.2),
     )
-        .prop_map(|(clusters, resource, pools, parent, reclaim_after_ms, lags, has_churn, events)| History {
-            clusters,
-            resource,
-            pools,
-            parent,
-            reclaim_after_ms,
-            lags,
-            has_churn,
-            events,
-        })
+        .prop_map(
+            |(clusters, resource, pools, parent, reclaim_after_ms, lags, has_churn, events, is_fragmented)| History {
+                clusters,
+                resource,
+                pools,
+                parent,
+                reclaim_after_ms,
+                lags,
+                has_churn,
+                events,
+                is_fragmented,
+            },
+        )
 }
 
 impl History {
@@ -148,6 +154,23 @@ impl History {
         }
     }
 
+    /// Puts a small job on each H100 node of the first cluster, and queues a gang that needs one of them.
+    fn fragment(&self, world: &mut World) {
+        // These jobs bypass the planner, and could take a STATIC reservation.
+        if self.pools.iter().any(|pool| !pool.lending.is_empty()) {
+            return;
+        }
+        for node in 0..self.clusters[0][0] {
+            world.start_on(
+                node,
+                &format!("small{node}"),
+                &format!("w=1x1xH100 saves=1000 grace={}", 3_000 + node * 1_000),
+            );
+        }
+        world.submit("whole", "w=1x8xH100 require=r0");
+        self.pass(world, self.reclaim_after_ms / 100);
+    }
+
     fn pass(&self, world: &mut World, tenths: u64) {
         for _ in 0..tenths {
             if world.violation.is_some() {
@@ -165,6 +188,9 @@ impl History {
             self.clusters.iter().map(|[h100, l4, cpu]| format!("{h100}xH100 {l4}xL4 {cpu}xcpu")).collect();
         let mut world = World::new(&clusters, self.reclaim_after_ms, self.lags);
         self.create_pools(&mut world);
+        if self.is_fragmented {
+            self.fragment(&mut world);
+        }
         let mut jobs = 0;
         for (event, tenths) in &self.events {
             match event {

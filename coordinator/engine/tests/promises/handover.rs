@@ -98,3 +98,16 @@ fn gang_keeps_its_room_until_its_limit_allows_it() {
         assert_eq!(world.victims, 1);
     }
 }
+
+#[test]
+fn gpu_job_is_no_backfill_for_cpu_jobs() {
+    for lags in LAGS {
+        let mut world = reserved_for_a(1, lags);
+        world.submit_many("cores", 2, "pool=b w=1x60cpu");
+        world.run(1_000);
+        world.submit("owner", "pool=a w=1x8");
+        world.settle(OWED_MS);
+        world.assert_running("owner", 1);
+        assert_eq!(world.victims, 1);
+    }
+}

@@ -12,6 +12,7 @@ mod idle;
 mod owed;
 mod preemptions;
 mod quotas;
+mod reservations;
 mod snapshot;
 mod witness;
 
@@ -26,6 +27,7 @@ use claims::Claims;
 use idle::IdleCapacity;
 use owed::Debts;
 use preemptions::Handovers;
+use reservations::StaticReservations;
 use snapshot::{Fleet, Snapshot};
 
 /// The time that each promise allows for planning and for messages.
@@ -97,6 +99,7 @@ pub struct Oracle {
     debts: Debts,
     idle: IdleCapacity,
     handovers: Handovers,
+    reservations: StaticReservations,
     pub coverage: Coverage,
 }
 
@@ -109,6 +112,7 @@ impl Oracle {
             debts: Debts::default(),
             idle: IdleCapacity::default(),
             handovers: Handovers::default(),
+            reservations: StaticReservations::default(),
             coverage: Coverage::new(),
         }
     }
@@ -121,6 +125,7 @@ impl Oracle {
         }
         let snapshot = Snapshot::new(&self.fleet, state, now_ms);
         self.claims.observe(&snapshot);
+        self.reservations.observe(&snapshot)?;
         self.handovers.observe(&snapshot, &self.claims)?;
         self.idle.observe(&snapshot, &self.claims)?;
         self.debts.observe(&snapshot, &self.claims, &self.handovers, self.reclaim_after_ms)
@@ -131,6 +136,7 @@ impl Oracle {
         self.debts = Debts::default();
         self.idle = IdleCapacity::default();
         self.handovers.suspend();
+        self.reservations = StaticReservations::default();
     }
 
     /// Checks a command that has succeeded, with the state after it.
@@ -141,10 +147,10 @@ impl Oracle {
                 let debt = self.debts.bound(binding.uid).filter(|_| handover.is_some());
                 let borrowed = self.idle.bound(binding.uid);
                 self.count([handover, debt, borrowed].into_iter().flatten());
-                self.placed(state, binding.uid, &binding.placement)?;
+                self.placed(state, binding.uid, &binding.placement);
                 self.claims.bound(binding.uid);
             }
-            Command::Grow(growth) => self.placed(state, growth.uid, &growth.members)?,
+            Command::Grow(growth) => self.placed(state, growth.uid, &growth.members),
             Command::Preempt(preemption) => {
                 self.claims.preempted(preemption);
                 self.handovers.preempted(preemption, state)?;
@@ -157,17 +163,16 @@ impl Oracle {
         Ok(())
     }
 
-    fn placed(&mut self, state: &State, uid: Uid, members: &[GroupPlacement]) -> Result<(), Violation> {
+    fn placed(&mut self, state: &State, uid: Uid, members: &[GroupPlacement]) {
         let workload = &state.workloads[&state.by_uid[&uid]];
         let attempt = workload.live_attempt().expect("it was just placed");
         self.idle.allocate(&self.fleet.locate(&attempt.cluster, members));
         // A claim holds whatever quotas have done since it was made.
         if quotas::has_static_reservations(state) && !self.claims.includes(uid) {
             let snapshot = Snapshot::new(&self.fleet, state, state.now.0);
-            let trial = quotas::check_static_reservations(&snapshot, workload, members)?;
+            let trial = self.reservations.placed(&snapshot, workload, members);
             self.count(trial);
         }
-        Ok(())
     }
 
     fn count(&mut self, trials: impl IntoIterator<Item = Trial>) {

@@ -14,6 +14,10 @@ use super::snapshot::{Job, Snapshot, Tenant};
 use super::witness::{Question, Right};
 use super::{Promise, SLACK_MS, Trial, Violation};
 
+/// How many jobs of each queue can have a deadline. Each is compared with all claims, which would take too long for a
+/// thousand.
+const MAX_JOBS: usize = 64;
+
 struct Debt {
     right: Right,
     since_ms: u64,
@@ -32,6 +36,7 @@ struct Ahead {
     /// Those with a claim are counted as rivals instead.
     unclaimed: Amounts,
     non_preemptible: Amounts,
+    jobs: usize,
 }
 
 impl Debts {
@@ -57,8 +62,10 @@ impl Debts {
             let debt = earlier.remove(&uid).filter(|_| !handovers.is_excused(uid));
             let found = match handovers.includes(uid) {
                 true => debt.as_ref().map(|debt| (debt.right, vec![])),
+                false if ahead.jobs >= MAX_JOBS => None,
                 false => witness(snapshot, claims, job, ahead),
             };
+            ahead.jobs += 1;
             if !claims.includes(uid) {
                 ahead.unclaimed.add_all(&job.needs_at_most());
             }

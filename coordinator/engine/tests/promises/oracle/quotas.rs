@@ -4,14 +4,11 @@ use std::collections::BTreeMap;
 
 use engine::State;
 use engine::quota::division::PoolClaim;
-use engine::state::Workload;
-use protocol::control::GroupPlacement;
 use protocol::ids::PoolName;
 use protocol::pool::{Amounts, Lending, PoolSpec, Resource};
 
 use super::super::reference_division::reference_divide;
-use super::snapshot::{Snapshot, amounts};
-use super::{Promise, Trial, Violation};
+use super::snapshot::Snapshot;
 
 /// Amounts by pool. Those of a pool include the pools below it.
 #[derive(Debug, Clone, Default)]
@@ -121,7 +118,7 @@ pub fn has_static_reservations(state: &State) -> bool {
 }
 
 /// Returns how much of a resource the STATIC reservations of other pools keep from a pool.
-fn kept_from(state: &State, pool: &PoolName, held: &ByPool, resource: &Resource) -> u64 {
+pub fn kept_from(state: &State, pool: &PoolName, held: &ByPool, resource: &Resource) -> u64 {
     Tree::of(state).nested_sum(None, &|owner, spec| {
         let quota = spec.quota(resource);
         let applies = quota.lending == Lending::Static && path(state, pool).all(|own| own != owner);
@@ -141,29 +138,4 @@ pub fn spares_static_reservations(
         let kept = kept_from(state, pool, held, resource);
         kept == 0 || kept + more <= free.of(resource)
     })
-}
-
-/// Checks that members which were just placed took nothing of another pool's STATIC reservation.
-pub fn check_static_reservations(
-    snapshot: &Snapshot,
-    workload: &Workload,
-    members: &[GroupPlacement],
-) -> Result<Option<Trial>, Violation> {
-    // A frame can show an attempt's capacity as free before the state has its end.
-    let used = snapshot.fleet.sum(snapshot.used_later.iter().copied().enumerate());
-    let mut trial = None;
-    for resource in members.iter().flat_map(|group| amounts(group.each, group.sku.as_ref()).0.into_keys()) {
-        let kept = kept_from(snapshot.state, &workload.pool, &snapshot.held, &resource);
-        let free = snapshot.fleet.total.of(&resource).saturating_sub(used.of(&resource));
-        let is_own = path(snapshot.state, &workload.pool).any(|pool| {
-            let quota = spec(snapshot.state, pool).quota(&resource);
-            quota.lending == Lending::Static && snapshot.held.of(pool, &resource) <= quota.reservation
-        });
-        if free < kept && !is_own {
-            let what = format!("{} leaves {free} of {resource} free, but {kept} is reserved", workload.key);
-            Promise::StaticReservationsStayFree.broken(what)?;
-        }
-        trial = trial.or((kept > 0).then_some(Trial::StaticReservation));
-    }
-    Ok(trial)
 }

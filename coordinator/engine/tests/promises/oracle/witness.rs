@@ -51,6 +51,7 @@ struct Search<'q, 'a> {
     question: &'q Question<'a>,
     site: &'q Site,
     needs: Amounts,
+    demand: Amounts,
     used: Vec<Resources>,
     /// Indices of running attempts.
     victims: BTreeSet<usize>,
@@ -64,6 +65,7 @@ impl<'q, 'a> Search<'q, 'a> {
             question,
             site,
             needs,
+            demand: question.job.demand(),
             used: question.used.to_vec(),
             victims: BTreeSet::new(),
             released: ByPool::default(),
@@ -160,9 +162,9 @@ impl<'q, 'a> Search<'q, 'a> {
         if job.uses_gpus() && holds.of(&Resource::Gpu) == 0 {
             return held(&Resource::Cpu) > settings.quota(&Resource::Cpu).reservation;
         }
-        let demand = job.demand();
+
         snapshot.divided.iter().any(|resource| {
-            let is_lacking = is_gpu(resource) == job.uses_gpus() && demand.of(resource) > 0;
+            let is_lacking = is_gpu(resource) == job.uses_gpus() && self.demand.of(resource) > 0;
             is_lacking && holds.of(resource) > 0 && held(resource) > snapshot.entitled.of(pool, resource)
         })
     }

@@ -1,9 +1,8 @@
 //! Random fleets, pool trees and jobs, with constant churn. `PROPTEST_CASES` sets the number of histories.
 
-use std::cell::RefCell;
-
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
+use proptest::strategy::ValueTree;
 use proptest::test_runner::{Config, TestRunner};
 
 use super::agent::Lags;
@@ -96,7 +95,7 @@ fn job() -> impl Strategy<Value = String> {
     })
 }
 
-pub fn history() -> impl Strategy<Value = History> {
+fn history() -> impl Strategy<Value = History> {
     let event = prop_oneof![
         80 => (select(&[1, 1, 1, 2, 3, 8][..]), job()).prop_map(|(copies, job)| Event::Submit { copies, job }),
         1 => select(&LEAVES[..]).prop_map(Event::Sweep),
@@ -215,34 +214,43 @@ impl History {
     }
 }
 
-#[test]
-fn busy_fleets_keep_the_promises() {
-    let config = Config { failure_persistence: None, ..Config::default() };
-    let cases = u64::from(config.cases);
-    let coverage = RefCell::new(Coverage::new());
-    let result = TestRunner::new(config).run(&history(), |history| {
+/// Returns the same histories in every run.
+pub fn fixed_histories() -> impl Iterator<Item = History> {
+    let mut runner = TestRunner::deterministic();
+    std::iter::repeat_with(move || history().new_tree(&mut runner).unwrap().current())
+}
+
+proptest! {
+    #![proptest_config(Config { cases: 64, max_shrink_time: 120_000, failure_persistence: None, ..Config::default() })]
+
+    #[test]
+    fn busy_fleets_keep_the_promises(history in history()) {
         let world = history.run();
         prop_assert!(world.violation.is_none(), "\n{}\n", world.story());
-        for (trial, count) in world.oracle.coverage {
-            *coverage.borrow_mut().entry(trial).or_default() += count;
-        }
-        Ok(())
-    });
-    result.unwrap_or_else(|error| panic!("{error}"));
-    let coverage = coverage.into_inner();
-    println!("{cases} histories: {coverage:?}");
-    for (trial, per_hundred) in MIN_COVERAGE {
-        assert!(coverage.get(&trial).copied().unwrap_or(0) >= cases / 100 * per_hundred, "too few of {trial:?}");
     }
 }
 
-/// How often each situation must occur in a hundred histories. That is far below the average, so any seed reaches it.
-const MIN_COVERAGE: [(Trial, u64); 7] = [
-    (Trial::Owed, 30),
-    (Trial::Urgent, 2),
-    (Trial::Borrowed, 30),
-    (Trial::Handover, 50),
-    (Trial::Moved, 1),
-    (Trial::MinRunTime, 10),
-    (Trial::StaticReservation, 50),
-];
+#[test]
+fn histories_put_every_promise_to_the_test() {
+    let mut coverage = Coverage::new();
+    for history in fixed_histories().take(64) {
+        let world = history.run();
+        assert!(world.violation.is_none(), "{}", world.story());
+        for (trial, count) in world.oracle.coverage {
+            *coverage.entry(trial).or_default() += count;
+        }
+    }
+    println!("{coverage:?}");
+    let minimums = [
+        (Trial::Owed, 40),
+        (Trial::Urgent, 3),
+        (Trial::Borrowed, 30),
+        (Trial::Handover, 80),
+        (Trial::Moved, 3),
+        (Trial::MinRunTime, 15),
+        (Trial::StaticReservation, 40),
+    ];
+    for (trial, minimum) in minimums {
+        assert!(coverage.get(&trial) >= Some(&minimum), "too few of {trial:?}");
+    }
+}

@@ -1,11 +1,9 @@
 //! The oracle finds bugs that are planted in the planner.
 
 use engine::planted::{BUGS_ON_FULL_FLEETS, select};
-use proptest::strategy::{Strategy, ValueTree};
-use proptest::test_runner::TestRunner;
 
 use super::cases::gang_against_small_borrowers;
-use super::generated::history;
+use super::generated::fixed_histories;
 use super::oracle::Promise;
 use super::world::World;
 
@@ -24,9 +22,7 @@ fn exposes(bug: &'static str, run: impl Fn() -> World) -> bool {
 #[test]
 fn random_histories_expose_planted_bugs() {
     for (bug, _) in BUGS_ON_FULL_FLEETS.iter().filter(|(bug, _)| *bug != VICTIM_LIMIT) {
-        let mut runner = TestRunner::deterministic();
-        let mut histories = (0..HISTORIES).map(|_| history().new_tree(&mut runner).unwrap().current());
-        let found = histories.position(|history| exposes(bug, || history.run()));
+        let found = fixed_histories().take(HISTORIES).position(|history| exposes(bug, || history.run()));
         println!("{bug}: found after {} histories", found.unwrap_or_else(|| panic!("{bug} was not found")) + 1);
     }
 }

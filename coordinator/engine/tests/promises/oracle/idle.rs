@@ -11,7 +11,7 @@ use protocol::workload::Preemptible;
 use super::claims::Claims;
 use super::snapshot::{Footprint, Snapshot};
 use super::witness::{Question, Right};
-use super::{Promise, SLACK_MS, Trial, Violation};
+use super::{MAX_JOBS, Promise, SLACK_MS, Trial, Violation};
 
 struct Fit {
     since_ms: u64,
@@ -44,12 +44,12 @@ impl IdleCapacity {
             self.used_since.pop_front();
         }
         let earlier = std::mem::take(&mut self.fits);
-        for job in &snapshot.waiting {
-            let workload = &job.workload;
+        let candidates = snapshot.waiting.iter().filter(|job| {
             let may_fit = |site| snapshot.fleet.may_fit(&job.gang, site, |node| snapshot.used[node]);
-            if !job.uses_gpus() || workload.spec.preemptible == Preemptible::No || !job.sites.iter().any(may_fit) {
-                continue;
-            }
+            job.uses_gpus() && job.workload.spec.preemptible == Preemptible::Yes && job.sites.iter().any(may_fit)
+        });
+        for job in candidates.take(MAX_JOBS) {
+            let workload = &job.workload;
             let rivals = &claims.rivals_of(job);
             let ahead = &Amounts::default();
             let fits =

@@ -33,6 +33,10 @@ use snapshot::{Fleet, Snapshot};
 /// The time that each promise allows for planning and for messages.
 pub const SLACK_MS: u64 = 5_000;
 
+/// How many jobs of each queue can have a deadline. Each is compared with all claims, which would take too long for a
+/// thousand.
+const MAX_JOBS: usize = 64;
+
 /// A healthy node.
 #[derive(Debug, Clone)]
 pub struct Node {

@@ -12,11 +12,7 @@ use super::preemptions::{Handovers, protected_until};
 use super::quotas::{is_gpu, spec};
 use super::snapshot::{Job, Snapshot, Tenant};
 use super::witness::{Question, Right};
-use super::{Promise, SLACK_MS, Trial, Violation};
-
-/// How many jobs of each queue can have a deadline. Each is compared with all claims, which would take too long for a
-/// thousand.
-const MAX_JOBS: usize = 64;
+use super::{MAX_JOBS, Promise, SLACK_MS, Trial, Violation};
 
 struct Debt {
     right: Right,
@@ -30,12 +26,11 @@ struct Debt {
 #[derive(Default)]
 pub struct Debts(BTreeMap<Uid, Debt>);
 
-/// What the jobs at the front of a pool's queue need.
+/// The jobs at the front of a pool's queue.
 #[derive(Default)]
 struct Ahead {
-    /// Those with a claim are counted as rivals instead.
+    /// Their needs. Those with a claim are counted as rivals instead.
     unclaimed: Amounts,
-    non_preemptible: Amounts,
     jobs: usize,
 }
 
@@ -69,9 +64,6 @@ impl Debts {
             if !claims.includes(uid) {
                 ahead.unclaimed.add_all(&job.needs_at_most());
             }
-            if job.workload.spec.preemptible == Preemptible::No {
-                ahead.non_preemptible.add_all(&job.needs_at_most());
-            }
             let Some((right, victims)) = found else { continue };
             let mut debt = debt.unwrap_or(Debt { right, since_ms: now_ms, protected_ms: 0, grace_ms: 0 });
             debt.grace_ms = debt.grace_ms.max(ending_grace_ms);
@@ -103,7 +95,8 @@ fn witness<'a>(
     job: &Job,
     ahead: &Ahead,
 ) -> Option<(Right, Vec<&'a Tenant<'a>>)> {
-    if job.workload.spec.preemptible == Preemptible::No && !fits_reservation(snapshot, job, ahead) {
+    // It can't be a backfill, so it has to leave alone what is reserved for a job ahead of it in its pool.
+    if job.workload.spec.preemptible == Preemptible::No && (ahead.jobs > 0 || !fits_reservation(snapshot, job)) {
         return None;
     }
     let rights: &[Right] = match spec(snapshot.state, job.pool()).preemption_within {
@@ -119,9 +112,8 @@ fn witness<'a>(
 }
 
 /// Returns whether a pool's reservation covers a non-preemptible job together with the others.
-fn fits_reservation(snapshot: &Snapshot, job: &Job, ahead: &Ahead) -> bool {
+fn fits_reservation(snapshot: &Snapshot, job: &Job) -> bool {
     let mut total = job.needs_at_most();
-    total.add_all(&ahead.non_preemptible);
     for Tenant { workload, holds, .. } in snapshot.running.iter().chain(&snapshot.ending) {
         if workload.pool == *job.pool() && workload.spec.preemptible == Preemptible::No {
             total.add_all(holds);

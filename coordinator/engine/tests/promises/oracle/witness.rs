@@ -37,11 +37,12 @@ impl Question<'_> {
     /// Returns the victims of a witness, as indices of running attempts.
     pub fn witness(&self) -> Option<BTreeSet<usize>> {
         self.job.sites.iter().find_map(|site| {
+            let mut avoided = vec![false; self.used.len()];
             // Either there is room for all rivals, or the job stays off the nodes to which some are confined.
-            Search::new(self, site).run(self.rivals, &BTreeSet::new()).or_else(|| {
+            Search::new(self, site).run(self.rivals, &avoided).or_else(|| {
                 let (confined, others): (Vec<&Claim>, _) = self.rivals.iter().partition(|claim| claim.is_confined());
-                let avoided: BTreeSet<usize> = confined.iter().flat_map(|claim| &claim.nodes).copied().collect();
-                avoided.first().and_then(|_| Search::new(self, site).run(&others, &avoided))
+                confined.iter().flat_map(|claim| &claim.nodes).for_each(|node| avoided[*node] = true);
+                confined.first().and_then(|_| Search::new(self, site).run(&others, &avoided))
             })
         })
     }
@@ -72,13 +73,13 @@ impl<'q, 'a> Search<'q, 'a> {
         }
     }
 
-    fn run(mut self, rivals: &[&Claim], avoided: &BTreeSet<usize>) -> Option<BTreeSet<usize>> {
+    fn run(mut self, rivals: &[&Claim], avoided: &[bool]) -> Option<BTreeSet<usize>> {
         let Question { snapshot, job, .. } = *self.question;
         for group in &job.gang {
             let displaced: u64 = rivals.iter().map(|claim| claim.displaces(group, self.site)).sum();
             let mut missing = u64::from(group.count) + displaced;
             let mut nodes: Vec<usize> =
-                snapshot.fleet.nodes_for(self.site, group).filter(|node| !avoided.contains(node)).collect();
+                snapshot.fleet.nodes_for(self.site, group).filter(|node| !avoided[*node]).collect();
             nodes.sort_by_key(|node| self.used[*node].gpu_milli);
             nodes.iter().for_each(|node| missing -= self.fill(*node, group, missing));
             nodes.iter().for_each(|node| missing -= self.clear(*node, group, missing));

@@ -125,7 +125,8 @@ impl<'a> SchedulingPass<'a> {
                 constraints: workload.spec.constraints_of(&group.group),
             };
             let more = needs(std::slice::from_ref(&need));
-            if self.ledger.shortfall(&workload.pool, &more, admission).is_some() {
+            if self.ledger.shortfall(&workload.pool, &more, admission).is_some() || self.ledger.awaits_end_report(&more)
+            {
                 continue;
             }
             let mut avoids = workload.avoids(self.context.now);

@@ -110,6 +110,10 @@ impl Handovers {
         let mut lapsed = BTreeSet::new();
         for (uid, handover) in &mut self.pending {
             handover.is_excused |= claims.all().any(|claim| handover.yields_to(&claim.job.workload));
+            // A claim can also be taken over after the victims are gone, until a frame shows that.
+            handover.is_excused |= snapshot.waiting.iter().filter(|job| handover.yields_to(&job.workload)).any(|job| {
+                job.sites.iter().any(|site| snapshot.fleet.may_fit(&job.gang, site, |node| snapshot.used_later[node]))
+            });
             if oldest_stop_ms.is_some_and(|at_ms| at_ms <= handover.decided_ms + SAME_DECISION_MS) {
                 handover.blocked_ms = now_ms;
             }

@@ -175,6 +175,12 @@ impl<'a> SchedulingPass<'a> {
             request.admission.may_backfill()
                 || self.ledger.over_reservation(&request.class.pool, &held(), request.admission).is_none()
         };
+        sets.retain(|set| {
+            let held = || would_hold(self.placer.targets.at(set.cluster), &request.gang, &set.assignments);
+            !self
+                .ledger
+                .claim_awaits_end_report(held, |resource| set.victims.iter().map(|pick| pick.held.of(resource)).sum())
+        });
         sets.into_iter().filter(is_guaranteed).min_by_key(|set| (set.loss(), self.last_end(set))).ok_or(failure)
     }
 

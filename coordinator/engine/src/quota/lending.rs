@@ -71,6 +71,14 @@ impl Ledger<'_> {
         self.unused_now().iter().any(|(resource, unused)| more.of(resource) > unused.unheld)
     }
 
+    /// Returns the same for a claim, which also counts on all that is ending and on what its victims hold.
+    pub(crate) fn claim_awaits_end_report(&self, more: impl Fn() -> Amounts, freed: impl Fn(&Resource) -> u64) -> bool {
+        self.unused_now().keys().any(|resource| {
+            let held: u64 = self.held.keys().map(|pool| self.will_hold(pool, resource)).sum();
+            more().of(resource) > self.fleet.of(resource).saturating_sub(held).saturating_add(freed(resource))
+        })
+    }
+
     fn unused_now(&self) -> &UnusedReservations {
         self.unused.get_or_init(|| self.unused_reservations(&self.held, &self.ending))
     }

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use engine::State;
 use engine::commands::Preemption;
 use engine::state::{Attempt, Workload};
+use engine::{Phase, State};
 use protocol::control::{AttemptReport, AttemptState};
 use protocol::ids::Uid;
 
@@ -78,6 +78,8 @@ impl Handovers {
         if let Some(first) = self.pending.get(&preemption.by_uid)
             && !first.is_excused
             && now_ms > first.decided_ms + SAME_DECISION_MS
+            // A higher priority may have taken the claim over in this very plan, which takes no command.
+            && !state.workloads().any(|other| other.phase == Phase::Queued && first.yields_to(other))
         {
             let what = format!("{gang} preempts again, although room was made for it at {} ms", first.decided_ms);
             return Promise::NoPreemptionIsWasted.broken(what);

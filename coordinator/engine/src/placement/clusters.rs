@@ -343,10 +343,6 @@ impl<'a> TargetClusters<'a> {
         self.0.is_empty()
     }
 
-    pub(crate) fn names(&self) -> impl Iterator<Item = &'a ClusterName> {
-        self.0.iter().map(|(name, _)| *name)
-    }
-
     pub(crate) fn values(&self) -> impl Iterator<Item = &TargetCluster<'a>> {
         self.0.iter().map(|(_, target)| target)
     }

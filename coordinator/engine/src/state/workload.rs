@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use super::attempt::Attempt;
 use super::reasons::ReservationHolder;
-use super::timeline::{PreemptionReason, TimelineEntry, TimelineEvent};
+use super::timeline::{TimelineEntry, TimelineEvent};
 use crate::lifecycle::{LifecycleEvent, Phase};
 
 /// How many attempts of a workload are kept.
@@ -135,15 +135,6 @@ impl Workload {
     pub fn failed_idle(&self) -> Option<&TimelineEvent> {
         self.attempts.last().filter(|a| a.is_idle() && self.phase == Phase::Failed)?;
         self.timeline.iter().rev().map(|entry| &entry.what).find(|what| matches!(what, TimelineEvent::Idle { .. }))
-    }
-
-    /// Returns the workload for which an attempt was last preempted, as a whole or in part, and why.
-    pub(crate) fn preempted_for(&self, number: AttemptNumber) -> Option<(&WorkloadKey, &PreemptionReason)> {
-        self.timeline.iter().rev().find_map(|entry| match &entry.what {
-            TimelineEvent::Preempted { attempt, by, reason, .. }
-            | TimelineEvent::Shrunk { attempt, by, reason, .. } => (*attempt == number).then_some((&**by, &**reason)),
-            _ => None,
-        })
     }
 
     /// Returns the number that its next attempt must have.

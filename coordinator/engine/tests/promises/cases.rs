@@ -166,7 +166,7 @@ fn gang_preempts_hundreds_of_borrowers() {
 #[test]
 fn reclaim_waits_for_the_minimum_run_time() {
     let mut world = reserved_for_a(1, Lags::default());
-    world.pool("b", "min-run=20000");
+    world.pool("b", "minrun=20000");
     world.start_on(0, "borrower", "pool=b w=1x8xH100");
     world.submit("owner", "pool=a w=1x8");
     world.run(19_900);
@@ -179,7 +179,7 @@ fn reclaim_waits_for_the_minimum_run_time() {
 fn young_borrowers_do_not_starve_a_gang() {
     for lags in LAGS {
         let mut world = reserved_for_a(2, lags);
-        world.pool("b", "min-run=10000");
+        world.pool("b", "minrun=10000");
         for number in 0..80 {
             world.submit(&format!("borrower{number}"), &format!("pool=b w=1x2 runs={}", 4_000 + number % 7 * 900));
         }

@@ -2,7 +2,8 @@
 //!
 //! A plan is made on another thread, from copies of the state and the capacity, so that heartbeats,
 //! submissions and reads never wait for it. There is one plan at a time. The next one is due once state
-//! or capacity has changed, and once a second in any case, because backoffs end by time alone.
+//! or capacity has changed or the last plan has asked for it, and once a second in any case, because backoffs end by
+//! time alone.
 
 use std::sync::Arc;
 
@@ -17,7 +18,8 @@ use crate::replica::Now;
 /// The time between two plans while nothing changes, in ms.
 pub const IDLE_MS: u64 = 1_000;
 /// After a plan that decided nothing, the planner rests for this many times as long as the plan took. So
-/// a long queue that can't move takes a quarter of a core, however often something changes.
+/// a long queue that can't move takes a quarter of a core, however often something changes. Submissions shorten the
+/// rest to the time of one plan.
 pub const REST: u64 = 3;
 /// The shortest rest, in ms.
 const MIN_REST_MS: u64 = 10;
@@ -35,7 +37,7 @@ pub const REMEMBER_MS: u64 = 10_000;
 /// The planner loop and what it keeps between plans.
 #[derive(Debug)]
 pub struct Planner {
-    /// How long a pool must have exceeded its entitlement before capacity is taken back, in ms.
+    /// How long a gang must have been blocked before workloads are preempted for it, in ms.
     reclaim_after_ms: u64,
     /// The number of ended workloads that stay in memory.
     kept_ended: usize,
@@ -48,6 +50,14 @@ pub struct Planner {
     is_planning: bool,
     /// The end of the rest after the last plan.
     rests_until: MonotonicMs,
+    /// The earlier end of that rest if a workload is submitted.
+    rests_for_submissions_until: MonotonicMs,
+    /// The number of submissions that the last plan has seen.
+    submitted: u64,
+    /// Whether it has left any workload in the queue.
+    has_backlog: bool,
+    /// When the last plan has asked for the next one.
+    continues_at: Option<MonotonicMs>,
     last: Option<Arc<Plan>>,
     /// The planner's memory of the last plan.
     memory: PlannerMemory,
@@ -72,6 +82,12 @@ pub struct PlanRequest {
 pub struct FinishedPlan {
     number: u64,
     plan: Plan,
+    /// Whether the plan explains why workloads wait.
+    explains: bool,
+    /// Whether it leaves any workload in the queue.
+    has_backlog: bool,
+    /// The time from its request until the plan for which it asks, in ms.
+    continues_in_ms: Option<u64>,
     to_archive: Vec<(WorkloadKey, Uid)>,
     cache: PlanCache,
 }
@@ -94,8 +110,17 @@ impl PlanRequest {
     pub fn run(self) -> FinishedPlan {
         let Self { number, state, capacity, memory, mut cache, at, kept_ended } = self;
         let to_archive = state.to_archive(state.now.max(at), kept_ended);
-        let plan = plan_again(&state, &capacity, (&memory, &mut cache), at, PlanLimits::of(MAX_BINDINGS));
-        FinishedPlan { number, plan, to_archive, cache }
+        let limits = PlanLimits::quick(MAX_BINDINGS, &state, &capacity);
+        let plan = plan_again(&state, &capacity, (&memory, &mut cache), at, limits);
+        FinishedPlan {
+            number,
+            explains: limits.explained > 0,
+            has_backlog: plan.bindings.len() < state.queue_length(),
+            continues_in_ms: plan.memory.next_plan().map(|next| next.0.saturating_sub(at.0)),
+            plan,
+            to_archive,
+            cache,
+        }
     }
 }
 
@@ -110,6 +135,10 @@ impl Planner {
             requested_at: None,
             is_planning: false,
             rests_until: MonotonicMs(0),
+            rests_for_submissions_until: MonotonicMs(0),
+            submitted: 0,
+            has_backlog: false,
+            continues_at: None,
             last: None,
             memory: PlannerMemory::new(reclaim_after_ms),
             remembered_at: None,
@@ -141,7 +170,7 @@ impl Planner {
         self.changed = true;
     }
 
-    /// Returns the last plan of this term.
+    /// Returns the last plan of this term, unless the fleet and the queue were too large for it to explain waits.
     pub fn last_plan(&self) -> Option<&Arc<Plan>> {
         self.last.as_ref()
     }
@@ -154,15 +183,19 @@ impl Planner {
     /// Returns whether the next plan should be made.
     pub fn is_due(&self, state: &State, now: MonotonicMs) -> bool {
         let is_idle = self.requested_at.is_none_or(|at| now.since(at) >= IDLE_MS);
+        let has_work = self.changed || self.continues_at.is_some_and(|at| now >= at);
+        let rests_until =
+            if state.submitted > self.submitted { self.rests_for_submissions_until } else { self.rests_until };
         // Without a backlog, a new workload will probably fit, and need not wait for the end of the rest.
-        let is_first = || self.last.as_ref().is_some_and(|plan| plan.waiting.is_empty()) && state.queue_length() > 0;
-        !self.is_planning && (is_idle || (self.changed && (now >= self.rests_until || is_first())))
+        let is_first = || !self.has_backlog && state.queue_length() > 0;
+        !self.is_planning && (is_idle || (has_work && (now >= rests_until || is_first())))
     }
 
     /// Returns a request for the next plan.
     pub fn request(&mut self, state: &State, capacity: &Capacity, now: Now) -> PlanRequest {
         self.changed = false;
         self.number += 1;
+        self.submitted = state.submitted;
         self.requested_at = Some(now.mono);
         self.is_planning = true;
         PlanRequest {
@@ -179,7 +212,7 @@ impl Planner {
     /// Takes a plan, and returns its commands. They must be applied, in this order, before the next plan.
     /// An outdated plan has none.
     pub fn take(&mut self, finished: FinishedPlan, state: &State, now: MonotonicMs) -> Vec<Command> {
-        let FinishedPlan { number, mut plan, to_archive, cache } = finished;
+        let FinishedPlan { number, mut plan, explains, has_backlog, continues_in_ms, to_archive, cache } = finished;
         if number != self.number || !self.is_planning {
             return vec![];
         }
@@ -188,10 +221,16 @@ impl Planner {
         self.memory = std::mem::take(&mut plan.memory);
         let mut commands = commands(&mut plan, to_archive);
         let took = self.requested_at.map_or(0, |at| now.since(at));
-        let rest = (took * REST).max(plan.waiting.len() as u64 / EXPLAINED_PER_MS);
-        self.rests_until = if commands.is_empty() { now.plus(rest.clamp(MIN_REST_MS, IDLE_MS)) } else { now };
+        let rest = |times: u64| match commands.is_empty() {
+            true => (took * times).max(plan.waiting.len() as u64 / EXPLAINED_PER_MS).clamp(MIN_REST_MS, IDLE_MS),
+            false => 0,
+        };
+        self.rests_until = now.plus(rest(REST));
+        self.rests_for_submissions_until = now.plus(rest(1));
+        self.has_backlog = has_backlog;
+        self.continues_at = self.requested_at.zip(continues_in_ms).map(|(at, ms)| at.plus(ms));
         commands.extend(self.remember(state, now));
-        self.last = Some(Arc::new(plan));
+        self.last = explains.then(|| Arc::new(plan));
         commands
     }
 
@@ -262,6 +301,27 @@ mod tests {
         plan(&mut planner, 80, 0);
         planner.capacity_changed();
         assert!(!planner.is_due(&state, MonotonicMs(89)) && planner.is_due(&state, MonotonicMs(90)));
+    }
+
+    #[test]
+    fn submission_shortens_rest() {
+        let mut planner = planner();
+        plan(&mut planner, 0, 20);
+        let mut state = State::default();
+        state.submitted += 1;
+        planner.state_changed();
+        assert!(!planner.is_due(&state, MonotonicMs(39)));
+        assert!(planner.is_due(&state, MonotonicMs(40)));
+    }
+
+    #[test]
+    fn plan_is_due_when_the_last_one_asks() {
+        let mut planner = planner();
+        let state = State::default();
+        let finished = planner.request(&state, &Capacity::default(), now(100)).run();
+        planner.take(FinishedPlan { continues_in_ms: Some(300), ..finished }, &state, MonotonicMs(101));
+        assert!(!planner.is_due(&state, MonotonicMs(399)));
+        assert!(planner.is_due(&state, MonotonicMs(400)));
     }
 
     #[test]

@@ -17,7 +17,7 @@ pub struct View<'a> {
     pub state: &'a State,
     /// The capacity that agents have reported to this replica.
     pub capacity: &'a Capacity,
-    /// The last plan if this replica leads. Otherwise compute one with `engine::plan`.
+    /// The last plan if this replica leads, and the plan explains waits. Otherwise compute one with `engine::plan`.
     pub plan: Option<&'a Arc<Plan>>,
     /// The planner's memory. On a follower, the copy that the leader last wrote to the log.
     pub memory: &'a PlannerMemory,

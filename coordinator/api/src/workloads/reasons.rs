@@ -1,11 +1,11 @@
-//! The reasons why workloads are queued, for lists and pages. The leader has them from its last plan. A
-//! follower makes a plan of its own for them, at most once a second.
+//! The reasons why workloads are queued, for lists and pages. The leader has them from its last plan, unless
+//! the fleet and the queue are large. Then it makes a separate plan for them, at most once a second, as followers do.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use engine::plan::{self, PlanCache, PlanLimits, PlannerMemory};
+use engine::plan::{self, PlanCache, PlanLimits};
 use engine::reasons::Waiting;
 use protocol::ids::Uid;
 
@@ -13,17 +13,20 @@ use crate::Api;
 use crate::errors::ApiError;
 use coordinator::handle::{Consistency, Handle, View};
 
-/// The maximum age of a follower's plan.
-const MAX_AGE: Duration = Duration::from_secs(1);
-/// The maximum number of placements in a follower's plan, which is only made for the reasons.
+/// How long a separate plan is used at least.
+const MIN_LIFETIME: Duration = Duration::from_secs(1);
+/// It is also used for this many times as long as it took, so that readers take little time from the planner.
+const LIFETIME_FACTOR: u32 = 10;
+/// The maximum number of placements in a separate plan, which is only made for the reasons.
 const MAX_BINDINGS: usize = 64;
 
 /// The reasons why workloads are queued.
 type WaitingByUid = Arc<BTreeMap<Uid, Waiting>>;
 
-/// The reasons in a follower's last plan.
+/// The reasons in the last separate plan.
 #[derive(Debug, Default)]
 pub struct Reasons {
+    /// The reasons, and when they expire.
     own: Mutex<Option<(Instant, WaitingByUid)>>,
     /// The cache for the next plan, locked while that plan is made.
     renewal: tokio::sync::Mutex<PlanCache>,
@@ -44,7 +47,7 @@ impl Reasons {
         (view.plan.is_some() || self.is_recent()).then(|| self.with(view, look))
     }
 
-    /// Makes a follower's next plan if the last one is too old.
+    /// Makes the next separate plan if the last one is too old.
     async fn renew(&self, handle: &Handle) {
         let mut kept = self.renewal.lock().await;
         if self.is_recent() {
@@ -54,12 +57,14 @@ impl Reasons {
         let Ok(Some(copy)) = copy else { return };
         let mut cache = std::mem::take(&mut *kept);
         let plan = move || {
-            let (earlier, limits) = ((&PlannerMemory::default(), &mut cache), PlanLimits::of(MAX_BINDINGS));
-            (plan::plan_again(&copy.state, &copy.capacity, earlier, copy.view().now, limits).waiting, cache)
+            let View { state, capacity, memory, now, .. } = copy.view();
+            (plan::plan_again(state, capacity, (memory, &mut cache), now, PlanLimits::of(MAX_BINDINGS)).waiting, cache)
         };
+        let began = Instant::now();
         let Ok((waiting, cache)) = tokio::task::spawn_blocking(plan).await else { return };
         *kept = cache;
-        *self.own.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), Arc::new(waiting)));
+        let expiry = Instant::now() + MIN_LIFETIME.max(began.elapsed() * LIFETIME_FACTOR);
+        *self.own.lock().unwrap_or_else(PoisonError::into_inner) = Some((expiry, Arc::new(waiting)));
     }
 
     /// Begins to make that plan, unless somebody does already. Events don't wait for it.
@@ -72,7 +77,7 @@ impl Reasons {
 
     /// Returns whether the last plan is recent enough.
     fn is_recent(&self) -> bool {
-        self.last().is_some_and(|(made_at, _)| made_at.elapsed() < MAX_AGE)
+        self.last().is_some_and(|(expiry, _)| Instant::now() < expiry)
     }
 
     fn last(&self) -> Option<(Instant, WaitingByUid)> {
@@ -81,8 +86,8 @@ impl Reasons {
 }
 
 impl Api {
-    /// Reads the state together with the reasons why workloads are queued, at most a second old. If a
-    /// follower has none, it makes a plan first, and calls `look` again.
+    /// Reads the state together with recent reasons why workloads are queued. If there
+    /// are none, it makes a plan first, and calls `look` again.
     ///
     /// # Errors
     /// The state can't be read.

@@ -76,7 +76,8 @@ pub(super) fn run(trace: &Trace, terms: Terms, mut tick: impl FnMut(u64)) -> Res
     loop {
         let arrival = arrivals.peek().map(|job| trace.jobs[*job].arrival_ms);
         let next = run.events.peek().map(|Reverse((at, _))| *at);
-        let Some(now) = [arrival, next].into_iter().flatten().min() else { break };
+        let asked = run.memory.next_plan().map(|at| at.0);
+        let Some(now) = [arrival, next, asked].into_iter().flatten().min() else { break };
         run.now = now;
         run.accounts.advance_to(now);
         let mut changed = false;
@@ -91,8 +92,7 @@ pub(super) fn run(trace: &Trace, terms: Terms, mut tick: impl FnMut(u64)) -> Res
             run.submit(job)?;
         }
         run.plan()?;
-        // Some decisions need time to pass: capacity must have been lent for a while before it is
-        // taken back. So another plan is made later, even if nothing else happens.
+        // A coordinator plans every second. One more plan stands in for those: consolidation and credit ask for none.
         if changed && run.state.queue_length() > 0 {
             let again = now + RECLAIM_AFTER_MS + 1;
             run.events.push(Reverse((again, FutureEvent::PlanAgain)));

@@ -61,7 +61,7 @@ fn sometimes(probability: f64, words: &'static [&'static str]) -> impl Strategy<
 }
 
 fn pool() -> impl Strategy<Value = Pool> {
-    let settings = [sometimes(0.4, &["within"]), sometimes(0.25, &["min-run=2000", "min-run=9000"])];
+    let settings = [sometimes(0.4, &["within"]), sometimes(0.25, &["minrun=2000", "minrun=9000"])];
     (0..5usize, prop::option::weighted(0.15, 4..20usize), 1..4u32, sometimes(0.12, &["/static"]), settings).prop_map(
         |(eighths, headroom, share, lending, words)| Pool {
             eighths,

@@ -43,7 +43,7 @@ fn gang_behind_a_higher_priority_keeps_its_room() {
 fn gang_keeps_its_room_when_its_entitlement_shrinks() {
     for lags in LAGS {
         let mut world = reserved_for_a(2, lags);
-        world.pool("a", "min-run=60000");
+        world.pool("a", "minrun=60000");
         world.submit_many("borrower", 4, "pool=b w=1x4 grace=4000");
         world.run(1_000);
         world.submit("gang", "pool=a w=1x8");

@@ -432,6 +432,9 @@ fn quota_cure(short: &Shortfall) -> String {
         QuotaBound::Entitlement if *kept > 0 && held.saturating_add(*needs) <= *most => {
             format!("the workloads ahead of it in pool {pool} start or are cancelled")
         }
+        QuotaBound::Limit if *kept > 0 && held.saturating_add(*needs) <= *most => {
+            format!("the workloads ahead of it in pool {pool} end or are cancelled")
+        }
         QuotaBound::Entitlement if needs > most => format!(
             "pool {pool} is entitled to {more} more {resource}: other pools request less, its reservation or share grows, \
              or the fleet does"

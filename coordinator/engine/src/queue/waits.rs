@@ -87,7 +87,13 @@ impl<'a> SchedulingPass<'a> {
             (None, Err(cause)) => cause.into(),
             (None, Ok(request)) => {
                 reserved = self.reserved(&request);
-                let mut reason = || self.avoiding(&request, |pass| pass.reason(&request));
+                let mut reason = || {
+                    let mut reason = self.avoiding(&request, |pass| pass.reason(&request));
+                    if let WaitCause::Quota(shortfall) = &mut reason.cause {
+                        self.ledger.restate(shortfall, request.position);
+                    }
+                    reason
+                };
                 if is_ordinary && request.is_typical {
                     known.entry(ClassId::of(request.class)).or_insert_with(reason).clone()
                 } else {

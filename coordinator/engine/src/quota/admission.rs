@@ -166,6 +166,23 @@ impl Ledger<'_> {
         })
     }
 
+    /// Restates a shortfall for the user: claims are reserved rather than used, and only workloads ahead of
+    /// `position` are said to have anything reserved.
+    pub(crate) fn restate(&self, short: &mut Shortfall, position: QueueKey) {
+        if short.bound == QuotaBound::Reservation {
+            return;
+        }
+        let is_ahead = self.reserved.get(&short.pool).is_some_and(|reserved| position < reserved.position);
+        if is_ahead && short.held.saturating_add(short.needs) > short.most {
+            short.kept = 0;
+        }
+        let below =
+            self.claimed.iter().filter(|(leaf, _)| self.pools.with_ancestors(leaf).any(|pool| *pool == short.pool));
+        let claimed = below.map(|(_, claimed)| claimed.of(&short.resource)).sum();
+        short.held = short.held.saturating_sub(claimed);
+        short.kept = short.kept.saturating_add(claimed);
+    }
+
     /// Returns the reserved part of a pool's quota, unless a workload may use it without any condition.
     fn reserved_against(&self, pool: &PoolName, request: AdmissionRequest) -> Option<&ReservedQuota> {
         self.reserved.get(pool).filter(|reserved| {

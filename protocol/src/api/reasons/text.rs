@@ -315,7 +315,10 @@ impl fmt::Display for Shortfall {
                 )
             }
             QuotaBound::Limit => {
-                write!(f, "pool {pool} is limited to {most} {resource} and uses {held}; this workload needs {needs}")
+                write!(
+                    f,
+                    "pool {pool} is limited to {most} {resource} and uses {held}{kept}; this workload needs {needs}"
+                )
             }
             QuotaBound::Reservation => write!(
                 f,

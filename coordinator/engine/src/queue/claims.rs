@@ -28,6 +28,8 @@ use crate::placement::fit::GroupAssignment;
 use crate::placement::free_capacity::FreeCapacity;
 use crate::placement::free_resources::FreeResources;
 use crate::placement::price::affordable_gangs;
+use crate::quota::ledger::PoolAmounts;
+use crate::quota::reclaim::Rights;
 use crate::state::planner_memory::Claim;
 use crate::state::recently_ended::SETTLING_MS;
 use crate::state::usage::{holds, total};
@@ -147,7 +149,7 @@ impl<'a> SchedulingPass<'a> {
         let target =
             Some(self.placer.targets.at_mut(cluster)).filter(|target| is_usable(target) && target.is_fresh())?;
         let assignments = assignments(target, &stored.placement)?;
-        if was_refused(state, stored) {
+        if was_refused(state, stored) || self.stays_over_limit(gang, stored) {
             return None;
         }
         if gang.phase == Phase::Queued {
@@ -178,6 +180,14 @@ impl<'a> SchedulingPass<'a> {
             Arc::make_mut(&mut stored).unconfirmed = vec![];
         }
         Some(ActiveClaim { gang, stored, cluster, withheld: vec![] })
+    }
+
+    /// Returns true if a claim exceeds a limit even without the attempts that are ending: the limit was lowered.
+    fn stays_over_limit(&self, gang: &Workload, claim: &Claim) -> bool {
+        let PlanContext { state, now } = self.context;
+        let held = holds(&claim.placement);
+        self.ledger.over_limit(&gang.pool, &held).is_some()
+            && Rights::new(state, &self.ledger, gang, false, now).exceeded_limit(&held, &PoolAmounts::new()).is_some()
     }
 
     /// Returns true if a claim exceeds a limit only until attempts are gone that are ending, wherever they run.

@@ -132,6 +132,13 @@ impl<'a> ActiveReservations<'a> {
         self.mark(targets, id);
     }
 
+    /// Lets only workloads that end by this time use a pool's reservation without a condition.
+    pub(super) fn limit_backfill(&mut self, pool: &PoolName, until: UnixMs) {
+        if let Some(active) = self.all.get_mut(&self.id_of(pool)) {
+            active.backfill_until = active.backfill_until.min(Some(until));
+        }
+    }
+
     /// Marks the nodes of a reservation.
     pub(super) fn mark(&self, targets: &mut TargetClusters<'_>, id: ReservationId) {
         let Some(active) = self.all.get(&id) else { return };

@@ -9,6 +9,7 @@
 use std::borrow::Cow;
 
 use itertools::Itertools;
+use protocol::ids::UnixMs;
 use protocol::resources::Resources;
 use protocol::workload::GroupNeed;
 
@@ -37,12 +38,26 @@ impl<'a> SchedulingPass<'a> {
         if (is_blocked || cluster.is_some()) && self.review.may_reserve(workload.uid, cluster) {
             self.choose_nodes(queued, request);
         }
-        let backfill_until = self.reservations.of(workload).and_then(|active| active.backfill_until);
+        let backfill_until = self.limit_backfill(queued, request);
         let gang = request.needs.clone();
         self.ledger.reserve(
             &workload.pool,
             ReservedQuota { gang, holder: workload.as_holder(), position: request.position, backfill_until },
         );
+    }
+
+    /// Returns by when backfills must end. A gang that may soon preempt does not wait for the expected ends.
+    fn limit_backfill(&mut self, queued: Queued<'a>, request: &PlacementRequest<'a>) -> Option<UnixMs> {
+        let expected = self.reservations.of(request.workload)?.backfill_until?;
+        let earmark = self.earmarks.all.get(&request.workload.uid).map(|earmark| earmark.until);
+        let preempts_at = earmark.unwrap_or_else(|| self.reclaims_from(queued.pool, request.entry));
+        let may_preempt = (self.context.now..expected).contains(&preempts_at)
+            && (self.pools[queued.pool].gives_way || self.ledger.has_borrowers());
+        if !may_preempt {
+            return Some(expected);
+        }
+        self.reservations.limit_backfill(&request.class.pool, preempts_at);
+        Some(preempts_at)
     }
 
     /// Keeps, moves, makes or drops a gang's reservation of nodes.

@@ -154,6 +154,11 @@ impl<'a> Ledger<'a> {
         (held > entitled).then_some((held, entitled))
     }
 
+    /// Returns true if any pool exceeds its entitlement.
+    pub(crate) fn has_borrowers(&self) -> bool {
+        self.held.keys().any(|pool| self.divided.iter().any(|resource| self.excess(pool, resource, &NOTHING).is_some()))
+    }
+
     /// Adds what a placed gang holds.
     pub(crate) fn allocate(&mut self, pool: &PoolName, more: &Amounts, preemptible: Preemptible) {
         self.change(pool, preemptible, |sum| sum.add_all(more));

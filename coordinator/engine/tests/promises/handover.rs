@@ -111,3 +111,16 @@ fn gpu_job_is_no_backfill_for_cpu_jobs() {
         assert_eq!(world.victims, 1);
     }
 }
+
+#[test]
+fn backfill_by_estimate_does_not_outlast_the_reclaim_delay() {
+    for terms in ["", "firm"] {
+        let mut world = reserved_for_a(2, Lags::default());
+        world.start_on(0, "borrower", "pool=b w=1x8xH100 lasts=900000");
+        world.run(1_000);
+        world.submit("gang", "pool=a w=2x8");
+        world.submit("short", &format!("pool=a w=1x8 lasts=600000 {terms}"));
+        world.run(OWED_MS);
+        world.assert_running("gang", 1);
+    }
+}

@@ -11,7 +11,7 @@ use crate::placement::clusters::TargetClusters;
 use crate::queue::PlanContext;
 use crate::queue::fleet_usage::fleet_usage;
 use crate::queue::room::Rooms;
-use crate::quota::division::entitlements;
+use crate::quota::division::all_entitlements;
 use crate::state::pools::CreditGrant;
 use crate::state::{Attempt, State};
 
@@ -39,7 +39,7 @@ pub fn pools(state: &State, capacity: &Capacity, at: UnixMs) -> BTreeMap<PoolNam
     let context = PlanContext { state, now: state.now.max(at) };
     let usable = crate::quarantine::usable(state, capacity, at);
     let usage = fleet_usage(context, &mut TargetClusters::new(state, &usable), &mut Rooms::new(state));
-    let entitled = entitlements(&state.pools, &usage.fleet, &usage.demands);
+    let entitled = all_entitlements(state, &usage.fleet, &usage.demands);
     let mut all: BTreeMap<PoolName, PoolSummary> = entitled
         .into_iter()
         .map(|(pool, entitled)| (pool, PoolSummary { entitled, ..PoolSummary::default() }))

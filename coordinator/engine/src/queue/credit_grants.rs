@@ -70,7 +70,7 @@ impl<'a> SchedulingPass<'a> {
             return (vec![], self.memory.credit.clone());
         }
         let divided = self.ledger.divided.clone();
-        let entitlements = |unit| without_grants(pools, &self.ledger.fleet, &self.demands, &divided, unit);
+        let entitlements = |unit| without_grants(self.context.state, &self.ledger.fleet, &self.demands, &divided, unit);
         // Parts of a device add up to credit over time. Counted in whole devices, a pool whose
         // entitlement is less than one would earn nothing, or the credit of others.
         let credit = self.credit(&self.memory.credit, &divided, &entitlements(|_| 1));
@@ -128,7 +128,7 @@ impl<'p> Floors<'p> {
         let grants = pools.credit_grants();
         let beside = |own: Option<&PoolName>| {
             let others = grants.iter().filter(|(pool, _)| Some(*pool) != own).map(|(pool, grant)| (pool, &grant.to));
-            with_grants(pools, &pass.ledger.fleet, &pass.demands, divided, others)
+            with_grants(pass.context.state, &pass.ledger.fleet, &pass.demands, divided, others)
         };
         let beside_all = if grants.is_empty() { regular.clone() } else { beside(None) };
         Self { beside_all, beside_others: grants.keys().map(|pool| (pool, beside(Some(pool)))).collect() }
@@ -281,7 +281,7 @@ impl<'p, 'a> GrantDecision<'p, 'a> {
         let others = pools.credit_grants().iter().filter(|(other, _)| others_go_on && *other != candidate.pool);
         let grants: Vec<_> =
             others.map(|(pool, grant)| (pool, &grant.to)).chain([(candidate.pool, &candidate.to)]).collect();
-        let entitled = with_grants(pools, &ledger.fleet, demands, self.divided, grants.iter().copied());
+        let entitled = with_grants(context.state, &ledger.fleet, demands, self.divided, grants.iter().copied());
         let of = |amounts: &Entitlements, pool, resource| amounts.get(pool).map_or(0, |amounts| amounts.of(resource));
         grants.into_iter().all(|(pool, to)| {
             to.iter().all(|(resource, to)| of(&entitled, pool, resource) >= to.min(of(demands, pool, resource)))

@@ -7,7 +7,7 @@
 //! Demand counts only as far as it can be placed. Otherwise a job with a mistyped region would lower the entitlements
 //! of all other pools.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::ids::ClusterName;
 use protocol::pool::{Amounts, Resource};
@@ -17,6 +17,7 @@ use super::request::ClassId;
 use super::room::{Rooms, View};
 use crate::level::Level;
 use crate::placement::clusters::{TargetCluster, TargetClusters};
+use crate::quota::division::divided_resources;
 use crate::quota::ledger::{PoolAmounts, backing_off, demands, held_in};
 use crate::state::QueueKey;
 use crate::state::usage::needs;
@@ -58,6 +59,7 @@ pub(crate) fn fleet_usage(
         if context.state.level >= Level(7) && !protocol::planted::is("count-unplaceable") {
             usage.remove_unplaceable(context, targets, rooms);
             usage.cap_models();
+            usage.add_accepted_models(context);
         }
     }
     usage
@@ -94,6 +96,40 @@ impl FleetUsage {
             removed.entry(entry.class.pool.clone()).or_default().take_all(&needs(&entry.class.gang));
         }
         removed.into_iter().for_each(|(pool, amounts)| self.demands.entry(pool).or_default().take_all(&amounts));
+    }
+
+    /// Counts groups that accept several models as demand for each of them that is divided. Otherwise their pools would
+    /// be entitled to none of these, and could reclaim nothing.
+    fn add_accepted_models(&mut self, PlanContext { state, now }: PlanContext<'_>) {
+        let mut models = divided_resources(&state.pools, &self.fleet);
+        models.retain(|resource| matches!(resource, Resource::Model(_)));
+        if models.is_empty() {
+            return;
+        }
+        let mut delayed = BTreeMap::<ClassId, u64>::new();
+        for entry in
+            backing_off(state, now).filter_map(|workload| state.queue_entry(&workload.pool, QueueKey::of(workload)))
+        {
+            *delayed.entry(ClassId::of(&entry.class)).or_default() += 1;
+        }
+        for (pool, classes) in state.indices.equivalence_classes.by_pool() {
+            let demand = self.demands.entry(pool.clone()).or_default();
+            for class in classes.heads.values().filter(|class| !self.unplaceable.contains(&ClassId::of(class))) {
+                for group in class.gang.iter().filter(|group| group.each.gpu_milli > 0 && group.skus.len() != 1) {
+                    let is_open = |model: &&Resource| {
+                        matches!(model, Resource::Model(sku) if group.accepts(sku))
+                            && demand.of(model) < self.fleet.of(model)
+                    };
+                    for model in models.iter().filter(is_open).collect::<Vec<_>>() {
+                        let ready = classes
+                            .size_of(class)
+                            .saturating_sub(delayed.get(&ClassId::of(class)).copied().unwrap_or(0));
+                        let wanted = group.each.times(group.count.into()).gpu_milli.saturating_mul(ready);
+                        demand.add(model.clone(), wanted.min(self.fleet.of(model) - demand.of(model)));
+                    }
+                }
+            }
+        }
     }
 
     /// Removes a pool's demand for more GPUs of one model than the fleet has.

@@ -149,7 +149,7 @@ impl<'a> SchedulingPass<'a> {
         let mut rooms = Rooms::new(state);
         let FleetUsage { usable, fleet, held, demands, unplaceable } =
             fleet_usage(context, &mut placer.targets, &mut rooms);
-        let entitled = binding_entitlements(&state.pools, &fleet, &demands);
+        let entitled = binding_entitlements(state, &fleet, &demands);
         let has_facts = placer.targets.values().any(|target| target.facts().is_some());
         let has_arm = placer.targets.values().any(|target| target.profiles().has_arm());
         let has_gpu_taints = placer.targets.values().any(|target| target.profiles().has_gpu_taints());

@@ -4,6 +4,7 @@
 //! 1. A pool's demand is what its workloads hold and request, at most its limit. The demand of an
 //!    inner pool is that of all pools below it.
 //! 2. Each pool gets its reservation: all of it if lending is STATIC, else as much as it demands.
+//!    The reserved GPUs of single models also count as a reservation of `gpu`.
 //! 3. A pool with a credit grant (`queue::credit_grants`) gets what it demands up to the grant, at
 //!    least what it would have if no pool had one. It takes no part in step 4 until the others have
 //!    what they demand.
@@ -20,6 +21,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::ids::PoolName;
 use protocol::pool::{Amounts, Lending, PoolSpec, Quota, Resource};
 
+use crate::level::Level;
+use crate::state::State;
 use crate::state::pools::Pools;
 
 /// The entitlements of pools.
@@ -45,14 +48,18 @@ pub(crate) fn allocation_unit(resource: &Resource) -> u64 {
     }
 }
 
+/// Returns the part of its reservation that a pool gets.
+fn reserved(claim: &PoolClaim) -> u64 {
+    match claim.quota.lending {
+        Lending::Static => claim.quota.reservation,
+        Lending::Elastic => claim.demand.min(claim.quota.cap()).min(claim.quota.reservation),
+    }
+}
+
 /// Divides an amount among siblings. Returns what each gets, in their order.
 pub fn divide(amount: u64, claims: &[PoolClaim], unit: u64) -> Vec<u64> {
     let demand = |claim: &PoolClaim| claim.demand.min(claim.quota.cap());
     let shares: Vec<u64> = claims.iter().map(|claim| u64::from(claim.quota.share)).collect();
-    let reserved = |claim: &PoolClaim| match claim.quota.lending {
-        Lending::Static => claim.quota.reservation,
-        Lending::Elastic => demand(claim).min(claim.quota.reservation),
-    };
     let granted = |claim: &PoolClaim| demand(claim).min(claim.granted);
     let by_share = |claim: &PoolClaim| if claim.granted > 0 { granted(claim) } else { demand(claim) };
     let bounds: [Vec<u64>; 5] = [
@@ -135,46 +142,48 @@ pub(crate) fn divided_resources(pools: &Pools, fleet: &Amounts) -> BTreeSet<Reso
     named.chain(always).collect()
 }
 
-/// Returns what each pool is entitled to of `fleet`, for these demands of its leaves.
+/// Returns what each pool is entitled to of `fleet`, for these demands of its leaves. Each resource is divided on its
+/// own, which is how replicas check preemptions below level 7.
 pub fn entitlements(pools: &Pools, fleet: &Amounts, demands: &BTreeMap<PoolName, Amounts>) -> Entitlements {
-    let tree = PoolTree::of(pools);
-    let named = tree.pools.iter().flat_map(|(_, spec)| spec.resources.0.keys());
-    let resources: BTreeSet<&Resource> =
-        named.chain(fleet.0.keys()).chain(demands.values().flat_map(|d| d.0.keys())).collect();
-    tree.divide(fleet, demands, resources.into_iter())
+    PoolTree::of(pools).divide_all(fleet, demands)
 }
 
-/// Returns the [`entitlements`] to the resources for which pools are held to them.
+/// Returns the entitlements to all resources, at the state's level.
+pub(crate) fn all_entitlements(state: &State, fleet: &Amounts, demands: &BTreeMap<PoolName, Amounts>) -> Entitlements {
+    PoolTree::in_state(state).divide_all(fleet, demands)
+}
+
+/// Returns the entitlements to the resources for which pools are held to them.
 pub(crate) fn binding_entitlements(
-    pools: &Pools,
+    state: &State,
     fleet: &Amounts,
     demands: &BTreeMap<PoolName, Amounts>,
 ) -> Entitlements {
-    PoolTree::of(pools).divide(fleet, demands, divided_resources(pools, fleet).iter())
+    PoolTree::in_state(state).divide(fleet, demands, divided_resources(&state.pools, fleet).iter())
 }
 
 /// Returns what each pool would be entitled to if no pool had a credit grant, with these allocation
 /// units.
 pub(crate) fn without_grants(
-    pools: &Pools,
+    state: &State,
     fleet: &Amounts,
     demands: &BTreeMap<PoolName, Amounts>,
     resources: &BTreeSet<Resource>,
     unit: fn(&Resource) -> u64,
 ) -> Entitlements {
-    let tree = PoolTree { grants: vec![], unit, ..PoolTree::of(pools) };
+    let tree = PoolTree { grants: vec![], unit, ..PoolTree::in_state(state) };
     tree.divide(fleet, demands, resources.iter())
 }
 
 /// Returns what each pool would be entitled to if exactly these pools had credit grants.
 pub(crate) fn with_grants<'a>(
-    pools: &Pools,
+    state: &State,
     fleet: &Amounts,
     demands: &BTreeMap<PoolName, Amounts>,
     resources: &BTreeSet<Resource>,
     grants: impl Iterator<Item = (&'a PoolName, &'a Amounts)>,
 ) -> Entitlements {
-    let tree = PoolTree::of(pools);
+    let tree = PoolTree::in_state(state);
     let grants = grants.filter_map(|(pool, to)| Some((index_of(&tree.pools, pool)?, to))).collect();
     PoolTree { grants, ..tree }.divide(fleet, demands, resources.iter())
 }
@@ -189,6 +198,8 @@ struct PoolTree<'a> {
     /// Pools with a credit grant, and the promised entitlement.
     grants: Vec<(usize, &'a Amounts)>,
     unit: fn(&Resource) -> u64,
+    /// Whether reservations of GPU models count towards that of `gpu`.
+    counts_models: bool,
 }
 
 /// Returns the index of a pool among these, which are sorted by name.
@@ -200,6 +211,8 @@ fn index_of(pools: &[(&PoolName, &PoolSpec)], pool: &PoolName) -> Option<usize> 
 struct Claims {
     demand: Vec<u64>,
     granted: Vec<u64>,
+    /// The amount that is reserved as single GPU models.
+    by_model: Vec<u64>,
 }
 
 impl<'a> PoolTree<'a> {
@@ -216,7 +229,18 @@ impl<'a> PoolTree<'a> {
             }
         }
         let grants = grants.iter().filter_map(|(pool, grant)| Some((index_of(&pools, pool)?, &grant.to))).collect();
-        Self { pools, roots, children, grants, unit: allocation_unit }
+        Self { pools, roots, children, grants, unit: allocation_unit, counts_models: false }
+    }
+
+    fn in_state(state: &'a State) -> Self {
+        Self { counts_models: state.level >= Level(7), ..Self::of(&state.pools) }
+    }
+
+    fn divide_all(&self, fleet: &Amounts, demands: &BTreeMap<PoolName, Amounts>) -> Entitlements {
+        let named = self.pools.iter().flat_map(|(_, spec)| spec.resources.0.keys());
+        let demanded = demands.values().flat_map(|demand| demand.0.keys());
+        let resources: BTreeSet<&Resource> = named.chain(fleet.0.keys()).chain(demanded).collect();
+        self.divide(fleet, demands, resources.into_iter())
     }
 
     /// Returns what each pool is entitled to of these resources of `fleet`, for these demands of
@@ -230,8 +254,12 @@ impl<'a> PoolTree<'a> {
         let leaves: Vec<Option<&Amounts>> = self.pools.iter().map(|(name, _)| demands.get(*name)).collect();
         let mut entitled = vec![Amounts::default(); self.pools.len()];
         for resource in resources {
-            let mut claims = Claims { demand: vec![0; self.pools.len()], granted: vec![0; self.pools.len()] };
+            let zeros = vec![0; self.pools.len()];
+            let mut claims = Claims { demand: zeros.clone(), granted: zeros.clone(), by_model: zeros };
             self.add_demand(&self.roots, resource, &leaves, &mut claims.demand);
+            if self.counts_models && *resource == Resource::Gpu {
+                claims.by_model = self.reserved_models(fleet, &leaves, &claims.demand);
+            }
             let mut parts = vec![0; self.pools.len()];
             self.entitle(&self.roots, fleet.of(resource), resource, &claims, &mut parts);
             if self.add_grants(&self.roots, resource, &parts, &mut claims).is_some() {
@@ -240,6 +268,31 @@ impl<'a> PoolTree<'a> {
             entitled.iter_mut().zip(parts).for_each(|(sum, part)| sum.add(resource.clone(), part));
         }
         self.pools.iter().map(|(name, _)| (*name).clone()).zip(entitled).collect()
+    }
+
+    /// Returns the GPUs that each pool's reservations of single models get, given the pools' demand for all GPUs.
+    fn reserved_models(&self, fleet: &Amounts, leaves: &[Option<&Amounts>], gpu_demand: &[u64]) -> Vec<u64> {
+        let mut demands = BTreeMap::new();
+        let of_pool = |(pool, (_, spec)): (usize, &(&PoolName, &'a PoolSpec))| {
+            let mut used = 0u64;
+            let mut kept_free = 0u64;
+            for (model, quota) in spec.resources.0.iter().filter(|(resource, _)| matches!(resource, Resource::Model(_)))
+            {
+                let demand = demands.entry(model).or_insert_with(|| {
+                    let mut demand = vec![0; self.pools.len()];
+                    self.add_demand(&self.roots, model, leaves, &mut demand);
+                    demand
+                });
+                let reserved = quota.reservation.min(fleet.of(model));
+                used += reserved.min(demand[pool]);
+                if quota.lending == Lending::Static {
+                    kept_free += reserved.saturating_sub(demand[pool]);
+                }
+            }
+            // A workload that accepts several models demands each of them.
+            (used.min(gpu_demand[pool]) + kept_free).min(spec.quota(&Resource::Gpu).cap())
+        };
+        self.pools.iter().enumerate().map(of_pool).collect()
     }
 
     /// Fills in the demand of these pools and of all pools below them. Returns their sum.
@@ -284,10 +337,11 @@ impl<'a> PoolTree<'a> {
 
     /// Divides an amount among these pools, and the part of each among the pools below it.
     fn entitle(&self, pools: &[usize], amount: u64, resource: &Resource, claims: &Claims, parts: &mut [u64]) {
-        let claim = |&pool: &usize| PoolClaim {
-            quota: self.pools[pool].1.quota(resource),
-            demand: claims.demand[pool],
-            granted: claims.granted[pool],
+        let claim = |&pool: &usize| {
+            let quota = self.pools[pool].1.quota(resource);
+            let own = PoolClaim { quota, demand: claims.demand[pool], granted: claims.granted[pool] };
+            let reservation = reserved(&own).max(claims.by_model[pool]);
+            PoolClaim { quota: Quota { reservation, lending: Lending::Static, ..quota }, ..own }
         };
         let of_pools: Vec<PoolClaim> = pools.iter().map(claim).collect();
         for (&pool, part) in pools.iter().zip(divide(amount, &of_pools, (self.unit)(resource))) {

@@ -249,3 +249,17 @@ fn elastic_job_can_be_the_last_victim() {
     world.run(OWED_MS);
     world.assert_running("owner", 1);
 }
+
+#[test]
+fn reserved_model_is_reclaimed_beyond_the_share_of_all_gpus() {
+    for models in ["xH100", "xL4|H100", ""] {
+        let mut world = World::new(&["4xH100"], DELAY_MS, Lags::default());
+        world.pool("a", "gpu/H100=24");
+        world.pool("b", "");
+        world.submit_many("borrower", 6, "pool=b w=1x8xH100");
+        world.run(1_000);
+        world.submit("owner", &format!("pool=a w=3x8{models}"));
+        world.run(OWED_MS);
+        world.assert_running("owner", 1);
+    }
+}

@@ -68,3 +68,25 @@ pub fn reference_divide(amount: u64, claims: &[PoolClaim], unit: u64) -> Vec<u64
     }
     given
 }
+
+/// Raises siblings' reservations of all GPUs to what they reserve of single models. Each model has the fleet's amount,
+/// and the siblings' claims to it.
+pub fn reserve_models(gpus: &mut [PoolClaim], models: &[(u64, Vec<PoolClaim>)]) {
+    for (index, PoolClaim { quota, demand, .. }) in gpus.iter_mut().enumerate() {
+        let mut wanted = 0;
+        let mut idle = 0;
+        for (fleet, claims) in models {
+            let claim = claims[index];
+            let available = claim.quota.reservation.min(*fleet);
+            wanted += claim.demand.min(available);
+            if claim.quota.lending == Lending::Static && claim.demand < available {
+                idle += available - claim.demand;
+            }
+        }
+        let floor = (idle + wanted.min(*demand)).min(quota.limit.unwrap_or(u64::MAX));
+        if floor > quota.reservation || (quota.lending == Lending::Elastic && floor > *demand) {
+            quota.reservation = floor;
+            quota.lending = Lending::Static;
+        }
+    }
+}

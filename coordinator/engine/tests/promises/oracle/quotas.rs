@@ -7,7 +7,7 @@ use engine::quota::division::PoolClaim;
 use protocol::ids::PoolName;
 use protocol::pool::{Amounts, Lending, PoolSpec, Resource};
 
-use super::super::reference_division::reference_divide;
+use super::super::reference_division::{reference_divide, reserve_models};
 use super::snapshot::Snapshot;
 
 /// Amounts by pool. Those of a pool include the pools below it.
@@ -84,6 +84,16 @@ fn demands(snapshot: &Snapshot) -> ByPool {
             demand.take(&Resource::Gpu, excess);
         }
     }
+    for job in snapshot.waiting.iter().filter(|job| job.gang[0].skus.len() != 1) {
+        let accepted = &job.gang[0].skus;
+        let is_accepted =
+            |model: &&Resource| matches!(model, Resource::Model(sku) if accepted.is_empty() || accepted.contains(sku));
+        for model in snapshot.divided.iter().filter(is_accepted) {
+            let left = snapshot.fleet.total.of(model).saturating_sub(demands.of(job.pool(), model));
+            let more = job.demand().of(&Resource::Gpu).min(left);
+            demands.0.entry(job.pool().clone()).or_default().add(model.clone(), more);
+        }
+    }
     demands
 }
 
@@ -95,7 +105,15 @@ pub fn entitlements(snapshot: &Snapshot) -> ByPool {
         let unit = if is_gpu(resource) { 1000 } else { 1 };
         let mut undivided = vec![(None, snapshot.fleet.total.of(resource))];
         while let Some((parent, amount)) = undivided.pop() {
-            let parts = reference_divide(amount, &tree.claims(parent, resource, &demands), unit);
+            let mut claims = tree.claims(parent, resource, &demands);
+            if *resource == Resource::Gpu {
+                let models = snapshot.divided.iter().filter(|resource| matches!(resource, Resource::Model(_)));
+                let models: Vec<_> = models
+                    .map(|model| (snapshot.fleet.total.of(model), tree.claims(parent, model, &demands)))
+                    .collect();
+                reserve_models(&mut claims, &models);
+            }
+            let parts = reference_divide(amount, &claims, unit);
             for ((pool, _), part) in tree.below(parent).iter().zip(parts) {
                 entitled.0.entry((*pool).clone()).or_default().add(resource.clone(), part);
                 undivided.push((Some(pool), part));

@@ -115,7 +115,7 @@ fn gpu_job_is_no_backfill_for_cpu_jobs() {
 #[test]
 fn backfill_by_estimate_does_not_outlast_the_reclaim_delay() {
     for terms in ["", "firm"] {
-        let mut world = reserved_for_a(2, Lags::default());
+        let mut world = reserved_for_a(2, LAGS[0]);
         world.start_on(0, "borrower", "pool=b w=1x8xH100 lasts=900000");
         world.run(1_000);
         world.submit("gang", "pool=a w=2x8");

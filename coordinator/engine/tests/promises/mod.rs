@@ -4,6 +4,8 @@
 
 mod agent;
 mod cases;
+mod explanations;
+mod fair_share;
 mod generated;
 mod handover;
 mod oracle;

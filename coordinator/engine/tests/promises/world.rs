@@ -121,7 +121,7 @@ impl World {
 
     /// Submits a job in the words of scripts, with 4 cores for each GPU and a grace period of a second by default.
     /// `mib=N` is the memory of each member. `runs=MS` and `exits=MS` are its [`Program`]: by default it runs for ever,
-    /// and uses all of its grace period.
+    /// and uses all of its grace period. `user=NAME` is its namespace.
     pub fn submit(&mut self, name: &str, text: &str) {
         self.tell(format!("submit {name} {text}"));
         let words: Vec<&str> = text.split_whitespace().collect();
@@ -137,7 +137,9 @@ impl World {
         let program =
             Program { runs_ms: option(&words, "runs"), exits_ms: option(&words, "exits").unwrap_or(grace_ms) };
         self.programs.insert(uid(name), program);
-        self.require(Command::Submit { key: key(name), uid: uid(name), spec: spec.into() });
+        let namespace = words.iter().find_map(|word| word.strip_prefix("user=")).unwrap_or("default");
+        let key = WorkloadKey { namespace: Namespace::new(namespace).unwrap(), ..key(name) };
+        self.require(Command::Submit { key, uid: uid(name), spec: spec.into() });
     }
 
     /// Submits jobs whose names are the prefix and a number.

@@ -1,0 +1,56 @@
+//! Fairness between the users of one pool.
+
+use super::cases::DELAY_MS;
+use super::world::{LAGS, World};
+
+/// Returns a full node, and a sweep that could keep it full for long.
+fn behind_a_sweep(order: &str, job: &str) -> World {
+    let mut world = World::new(&["1xH100"], DELAY_MS, LAGS[1]);
+    world.pool("lab", &format!("order={order}"));
+    world.submit_many("sweep", 100, &format!("pool=lab user=sweeper runs=2000 w={job}"));
+    world.run(1_000);
+    world
+}
+
+#[test]
+fn sweep_delays_others_only_in_submission_order() {
+    for (order, running) in [("submitted", 0), ("fairShare", 4)] {
+        let mut world = behind_a_sweep(order, "1x1");
+        world.submit_many("other", 20, "pool=lab user=other w=1x1");
+        world.run(3_000);
+        world.assert_running("other", running);
+        assert_eq!(world.victims, 0);
+    }
+}
+
+#[test]
+fn users_take_turns_if_one_job_fills_the_pool() {
+    let mut world = behind_a_sweep("fairShare", "1x8");
+    world.submit("other", "pool=lab user=other w=1x8");
+    world.run(3_000);
+    world.assert_running("other", 1);
+}
+
+#[test]
+fn sweep_does_not_starve_the_gang_of_another_user() {
+    let mut world = World::new(&["1xH100"], DELAY_MS, LAGS[1]);
+    world.pool("lab", "order=fairShare");
+    for number in 0..100 {
+        world.submit(
+            &format!("sweep{number}"),
+            &format!("pool=lab user=sweeper w=1x1 runs={}", 2_000 + number % 7 * 500),
+        );
+    }
+    world.run(1_000);
+    world.submit("gang", "pool=lab user=other w=1x8");
+    world.run(8_000);
+    world.assert_running("gang", 1);
+}
+
+#[test]
+fn priority_goes_before_fair_share() {
+    let mut world = behind_a_sweep("fairShare", "1x1 priority=1");
+    world.submit("other", "pool=lab user=other w=1x1");
+    world.run(10_000);
+    world.assert_running("other", 0);
+}

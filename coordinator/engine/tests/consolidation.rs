@@ -229,8 +229,8 @@ fn moved_workload_avoids_old_node_despite_late_frame() {
 
 #[test]
 fn consolidation_never_strands_moved_workload() {
-    // The three GPUs fit only on node 1. If the frame is late, the two GPUs come first and take it.
+    // The three GPUs fit only on node 1. If the frame is late, the two GPUs come first and must not take it.
     let running =
         [(1, 4, 1, "more"), (0, 1, 1, "all"), (3, 1, 0, "all"), (0, 2, 1, "more"), (2, 3, 1, "more"), (0, 1, 2, "all")];
-    assert_eq!(waiting_after_consolidation(&running, (3, 6), true), None);
+    assert_eq!(waiting_after_consolidation(&running, (3, 6), true), Some(0));
 }

@@ -9,6 +9,7 @@ use engine::commands::{Command, FREE_RETRIES};
 use engine::level::Level;
 use engine::quarantine::{Scope, in_force};
 use engine::state::{FAILURE_MEMORY_MS, MAX_FREE_RETRIES, MAX_QUARANTINE_MS, MAX_SUSPECTS, QUARANTINE_MS};
+use protocol::codec::{decode_record, encode_record};
 use protocol::control::AttemptState;
 use protocol::ids::*;
 use protocol::incident::IncidentKind::{self, Disruption, Loss, Notice, StartFailure};
@@ -45,6 +46,8 @@ impl World {
         let submitter =
             user.map(|user| Arc::new(Submitter { user: user.into(), account: user.into(), creators: vec![] }));
         Arc::make_mut(self.cluster.state.workloads.get_mut(&key).unwrap()).submitter = submitter;
+        // Decoding rebuilds the indices, which include the submitter.
+        self.cluster.state = decode_record(&encode_record(&self.cluster.state).unwrap()).unwrap();
         key
     }
 

@@ -45,6 +45,8 @@ pub fn fleet(state: &State, capacity: &Capacity, now: UnixMs) -> (BTreeSet<Clust
     }
     if !state.pools.is_unconfigured() {
         let shown = free_or_used(state, capacity, &usable);
+        // A frame may show as free what an attempt still holds in the log.
+        fleet.iter_mut().for_each(|(name, amount)| *amount = amount_of(Some(&shown), name).min(*amount));
         for (name, released) in just_released(state, &usable, now) {
             let missing = amount_of(Some(&shown), &name).saturating_sub(amount_of(Some(&fleet), &name));
             add(&mut fleet, &name, released.min(missing));

@@ -10,11 +10,11 @@ use engine::quota::division::PoolClaim;
 use engine::state::{Attempt, Workload};
 use protocol::control::GroupPlacement;
 use protocol::ids::*;
-use protocol::pool::{Lending, PoolSpec, QueueOrder, Quota, Resource, WithinPool};
+use protocol::pool::{Amounts, Lending, PoolSpec, QueueOrder, Quota, Resource, WithinPool};
 use protocol::workload::Preemptible;
 
-use super::reference_division::reference_divide;
-use super::reference_queue::{counts_as, late_ms};
+use super::reference_division::{reference_divide, reserve_models};
+use super::reference_queue::counts_as;
 
 /// Amounts by the name of the resource.
 pub type ResourceSums = BTreeMap<String, u64>;
@@ -194,16 +194,25 @@ pub fn lives_in(workload: &Workload, clusters: &BTreeSet<ClusterName>) -> bool {
     workload.attempts.last().is_some_and(|a| a.ended_at.is_none() && clusters.contains(&a.cluster))
 }
 
-/// Returns what pools hold in these clusters, plus what their queued workloads request.
-fn demands(state: &State, usable: &BTreeSet<ClusterName>, now: UnixMs) -> BTreeMap<PoolName, ResourceSums> {
+fn is_ready(workload: &Workload, now: UnixMs) -> bool {
+    workload.phase == engine::Phase::Queued
+        && workload.awaits.is_empty()
+        && workload.not_before.is_none_or(|until| until <= now)
+}
+
+/// Returns what pools hold in these clusters, plus what the workloads request that `counts` selects.
+fn demands(
+    state: &State,
+    usable: &BTreeSet<ClusterName>,
+    counts: impl Fn(&Workload) -> bool,
+) -> BTreeMap<PoolName, ResourceSums> {
     let mut demands: BTreeMap<PoolName, ResourceSums> = BTreeMap::new();
     for workload in state.workloads() {
         let demand = demands.entry(workload.pool.clone()).or_default();
         if lives_in(workload, usable) {
             holds(workload).iter().for_each(|(resource_name, amount)| add(demand, resource_name, *amount));
         }
-        let is_delayed = !workload.awaits.is_empty() || workload.not_before.is_some_and(|until| until > now);
-        if workload.phase == engine::Phase::Queued && !is_delayed {
+        if counts(workload) {
             requests(workload).iter().for_each(|(resource_name, amount)| add(demand, resource_name, *amount));
         }
     }
@@ -216,128 +225,44 @@ pub fn entitlements(
     usable: &BTreeSet<ClusterName>,
     fleet: &ResourceSums,
     now: UnixMs,
+    is_placeable: impl Fn(&Workload) -> bool,
 ) -> BTreeMap<PoolName, ResourceSums> {
-    let mut demands = demands(state, usable, now);
-    let held_by_pool = held_by_pool(state, |w| lives_in(w, usable));
-    let by_demand = division(state, fleet, &demands);
-    let held_in = |pool: &PoolName| of_pool(&held_by_pool, pool);
-    let fits = |pool: &PoolName, gang: &ResourceSums, entitlements: &BTreeMap<PoolName, ResourceSums>| {
-        gang.iter().all(|(resource_name, more)| {
-            let entitlement = amount_of(entitlements.get(pool), resource_name);
-            !is_divided(state, fleet, resource_name)
-                || amount_of(Some(&held_in(pool)), resource_name) + more <= entitlement
-                || entitlement >= amount_of(Some(fleet), resource_name)
-        })
-    };
-    // Pools whose entitlement holds none of their first 16 gangs.
-    let mut stuck: Vec<(PoolName, Option<(u64, ResourceSums)>)> = vec![];
-    let mut served: Vec<(PoolName, ResourceSums)> = vec![];
-    let demanding: Vec<PoolName> = demands.keys().cloned().collect();
-    for pool in &demanding {
-        let mut queue: Vec<&Workload> =
-            state.workloads().filter(|w| w.pool == *pool && w.phase == engine::Phase::Queued).collect();
-        queue.sort_by_key(|w| (-i64::from(w.spec.priority), w.submitted_at.0 + late_ms(state, w), w.order));
-        if queue.is_empty() {
-            continue;
-        }
-        let startable: Vec<&Workload> = queue
-            .into_iter()
-            .filter(|w| w.awaits.is_empty())
-            .take(16)
-            .filter(|w| could_start(state, fleet, w, now))
-            .collect();
-        match startable.iter().find(|w| fits(pool, &requests(w), &by_demand)) {
-            Some(w) => served.push((pool.clone(), requests(w))),
-            None => stuck.push((pool.clone(), startable.first().map(|w| (w.order, requests(w))))),
+    let counts = |workload: &Workload| is_ready(workload, now) && is_placeable(workload);
+    let mut demands = demands(state, usable, counts);
+    for (pool, demand) in &mut demands {
+        let named: BTreeSet<String> =
+            demand.keys().chain(fleet.keys()).filter(|name| name.starts_with("gpu/")).cloned().collect();
+        for model in named {
+            let available = amount_of(Some(fleet), &model);
+            let required = amount_of(Some(demand), &model);
+            *demand.entry("gpu".into()).or_default() -= required.saturating_sub(available);
+            let groups = state.workloads().filter(|w| w.pool == *pool && counts(w)).flat_map(|w| w.spec.gang());
+            let flexible = groups.filter(|group| match &group.skus[..] {
+                [] => true,
+                [_] => false,
+                several => several.iter().any(|sku| format!("gpu/{sku}") == model),
+            });
+            let accepted: u64 = flexible.map(|group| group.each.gpu_milli * u64::from(group.count)).sum();
+            demand.insert(model, (required + accepted).min(available));
         }
     }
-    if stuck.is_empty() || state.pools.is_unconfigured() {
-        return by_demand;
-    }
-    // The pool that uses the smallest part of its entitlement goes first. The ratios are compared
-    // as fractions.
-    let ratio = |pool: &PoolName| -> (u64, u64) {
-        let mut most = (0u64, 1u64);
-        for (resource_name, has) in
-            held_in(pool).iter().filter(|(resource_name, _)| is_divided(state, fleet, resource_name))
-        {
-            let entitlement = amount_of(by_demand.get(pool), resource_name);
-            if is_less(most, (*has, entitlement)) {
-                most = (*has, entitlement);
-            }
-        }
-        most
-    };
-    stuck.sort_by(|a, b| {
-        let (x, y) = (ratio(&a.0), ratio(&b.0));
-        let order = |s: &Option<(u64, ResourceSums)>| s.as_ref().map_or(u64::MAX, |s| s.0);
-        let by_ratio = is_less(y, x).cmp(&is_less(x, y));
-        by_ratio.then(order(&a.1).cmp(&order(&b.1))).then(a.0.cmp(&b.0))
-    });
-    stuck.iter().for_each(|(pool, _)| drop(demands.insert(pool.clone(), held_in(pool))));
-    let mut entitlements = division(state, fleet, &demands);
-    for (pool, gang) in stuck.into_iter().take(16) {
-        let Some((_, gang)) = gang else { continue };
-        let mut more = demands.clone();
-        gang.iter().for_each(|(resource_name, amount)| add(more.get_mut(&pool).unwrap(), resource_name, *amount));
-        let with = division(state, fleet, &more);
-        if fits(&pool, &gang, &with) && served.iter().all(|(pool, gang)| fits(pool, gang, &with)) {
-            (demands, entitlements) = (more, with);
-            served.push((pool, gang));
-        }
-    }
-    // No entitlement is smaller than after the first division.
-    for (pool, least) in &by_demand {
-        let entitlement = entitlements.entry(pool.clone()).or_default();
-        for (resource_name, least) in least {
-            let has = entitlement.entry(resource_name.clone()).or_default();
-            *has = (*has).max(*least);
-        }
-    }
-    entitlements
+    division(state, fleet, &demands, fleet)
 }
 
-/// Returns whether a fraction is smaller than another. Something of nothing is larger than anything
-/// else.
-fn is_less(a: (u64, u64), b: (u64, u64)) -> bool {
-    match (a, b) {
-        ((x, 0), (y, 0)) => x == 0 && y > 0,
-        ((x, 0), (y, _)) => x == 0 && y > 0,
-        ((x, z), (y, 0)) => y > 0 || (x > 0 && z == 0),
-        ((x, z), (y, u)) => u128::from(x) * u128::from(u) < u128::from(y) * u128::from(z),
-    }
+pub fn sums_of(amounts: &Amounts) -> ResourceSums {
+    amounts.iter().map(|(resource, amount)| (resource.to_string(), amount)).collect()
 }
 
 fn of_pool(held_by_pool: &BTreeMap<PoolName, ResourceSums>, pool: &PoolName) -> ResourceSums {
     held_by_pool.get(pool).cloned().unwrap_or_default()
 }
 
-fn could_start(state: &State, fleet: &ResourceSums, w: &Workload, now: UnixMs) -> bool {
-    let (specs, gang) = (specs(state), requests(w));
-    let is_delayed = w.not_before.is_some_and(|until| until > now);
-    let too_large = gang.iter().any(|(resource_name, amount)| *amount > amount_of(Some(fleet), resource_name));
-    let limited = with_ancestors(&specs, &w.pool).iter().any(|pool| {
-        gang.iter().any(|(resource_name, amount)| {
-            quota(&specs[pool], resource_name).limit.is_some_and(|limit| *amount > limit)
-        })
-    });
-    let spec = &specs[&w.pool];
-    let reserves = |resource_name: &str| quota(spec, resource_name).reservation;
-    let exceeds =
-        gang.iter().any(|(resource_name, amount)| reserves(resource_name) > 0 && *amount > reserves(resource_name));
-    let unreserved = match gang.get("gpu") {
-        Some(_) => !gang.keys().any(|resource_name| resource_name.starts_with("gpu") && reserves(resource_name) > 0),
-        None => reserves("cpu") == 0,
-    };
-    let hopeless = w.spec.preemptible == Preemptible::No && (exceeds || unreserved);
-    !is_delayed && !too_large && !limited && !hopeless
-}
-
-/// Divides every resource over the whole tree.
+/// Divides every resource over the whole tree. Reservations of the GPU models in `models` count for all GPUs too.
 fn division(
     state: &State,
     fleet: &ResourceSums,
     demands: &BTreeMap<PoolName, ResourceSums>,
+    models: &ResourceSums,
 ) -> BTreeMap<PoolName, ResourceSums> {
     let (specs, mut all): (_, BTreeMap<PoolName, ResourceSums>) = (specs(state), BTreeMap::new());
     let resources: BTreeSet<String> = fleet
@@ -349,7 +274,7 @@ fn division(
     for resource_name in resources {
         let amount = fleet.get(&resource_name).copied().unwrap_or(0);
         let (mut plain, mut granted): (BTreeMap<PoolName, ResourceSums>, BTreeMap<PoolName, u64>) = Default::default();
-        divide_below(None, amount, &resource_name, &specs, demands, &BTreeMap::new(), &mut plain);
+        divide_below(None, amount, (&resource_name, models), &specs, demands, &BTreeMap::new(), &mut plain);
         // Divides it again, and raises the entitlements of pools with a credit grant, and of all
         // pools above them.
         for (leaf, grant) in state.pools.credit_grants() {
@@ -362,7 +287,7 @@ fn division(
                     to.saturating_sub(entitlement);
             }
         }
-        divide_below(None, amount, &resource_name, &specs, demands, &granted, &mut all);
+        divide_below(None, amount, (&resource_name, models), &specs, demands, &granted, &mut all);
     }
     all
 }
@@ -382,12 +307,20 @@ pub fn amount_of(sums: Option<&ResourceSums>, resource_name: &str) -> u64 {
 /// Checks the reason for each victim of a preemption, one after the other: its pool exceeds its
 /// entitlement; or it is in the same pool, which allows the preemption of lower priorities; or the
 /// pool serves the least served first, and the victim has received more; or it was backfilled ahead
-/// of the gang.
+/// of the gang; or it strands the gang's GPUs.
 pub fn check_preemption(before: &State, p: &Preemption, now: UnixMs) -> Result<(), String> {
-    let fleet: ResourceSums = p.fleet.iter().map(|(resource, amount)| (resource.to_string(), amount)).collect();
-    // Only the plain division counts. What a pool gets on top of it for a gang that would not fit
-    // otherwise is no reason to reclaim capacity from others.
-    let entitlements = division(before, &fleet, &demands(before, &p.clusters, now));
+    let fleet = sums_of(&p.fleet);
+    let entitlements = match &p.entitlements {
+        Some(planned) => planned.by_pool.iter().map(|(pool, amounts)| (pool.clone(), sums_of(amounts))).collect(),
+        None => division(before, &fleet, &demands(before, &p.clusters, |w| is_ready(w, now)), &ResourceSums::new()),
+    };
+    // Victims that have ended meanwhile are left alone.
+    let mut remaining = p.clone();
+    remaining.victims.retain(|victim| {
+        let attempt = before.workloads.get(&victim.key).filter(|w| w.uid == victim.uid).and_then(|w| w.attempts.last());
+        attempt.is_some_and(|a| a.number == victim.attempt && a.ended_at.is_none() && a.stop.is_none())
+    });
+    let p = &remaining;
     let by = &before.workloads[&p.by];
     let is_ending = |w: &Workload| w.attempts.last().is_some_and(|a| a.stop.is_some());
     if p.moves {
@@ -418,7 +351,11 @@ pub fn check_preemption(before: &State, p: &Preemption, now: UnixMs) -> Result<(
         };
         let was_backfilled =
             workload.attempts.last().is_some_and(|a| a.decision.bypassed.iter().any(|q| q.uid == by.uid));
-        if workload.pool != by.pool && !was_backfilled && !gives.keys().any(exceeds) {
+        if workload.pool != by.pool
+            && !was_backfilled
+            && !gives.keys().any(exceeds)
+            && !strands_gpus(before, (workload, &gives), by, &held_by_pool)
+        {
             return Err(format!(
                 "members of {} are preempted although its pool does not exceed its entitlement",
                 shrink.key
@@ -462,7 +399,11 @@ pub fn check_preemption(before: &State, p: &Preemption, now: UnixMs) -> Result<(
             && workload.attempts.last().and_then(|a| a.running_at).is_none_or(|at| now.0 - at.0 >= 1_800_000)
             && behind;
         let within = (lower && within) || served;
-        let has_reason = if workload.pool == by.pool { within } else { holds(workload).keys().any(exceeds) };
+        let has_reason = if workload.pool == by.pool {
+            within
+        } else {
+            holds(workload).keys().any(exceeds) || strands_gpus(before, (workload, &holds(workload)), by, &held_by_pool)
+        };
         let was_backfilled =
             workload.attempts.last().is_some_and(|a| a.decision.bypassed.iter().any(|q| q.uid == by.uid));
         if !has_reason && !was_backfilled {
@@ -474,6 +415,25 @@ pub fn check_preemption(before: &State, p: &Preemption, now: UnixMs) -> Result<(
         gone.insert(victim.key.clone());
     }
     Ok(())
+}
+
+/// Returns whether members have to give their cpu and memory to a GPU gang.
+fn strands_gpus(
+    state: &State,
+    (victim, members): (&Workload, &ResourceSums),
+    by: &Workload,
+    held: &BTreeMap<PoolName, ResourceSums>,
+) -> bool {
+    let specs = specs(state);
+    let gang = requests(by);
+    let is_reserved = |pool: &PoolName, name: &str, more: u64| {
+        amount_of(held.get(pool), name) + more <= quota(&specs[pool], name).reservation
+    };
+    let Some(needed) = gang.get("gpu") else { return false };
+    let Some(used) = members.get("gpu") else { return !is_reserved(&victim.pool, "cpu", 0) };
+    ["cpu", "memory"].iter().any(|name| amount_of(Some(members), name) * needed > amount_of(Some(&gang), name) * used)
+        && gang.iter().any(|(name, more)| name.starts_with("gpu") && is_reserved(&by.pool, name, *more))
+        && !members.keys().any(|name| name.starts_with("gpu") && is_reserved(&victim.pool, name, 0))
 }
 
 /// Checks a consolidation. It changes no pool's entitlement, so each moved workload must be smaller
@@ -522,22 +482,27 @@ fn demand_of(
 fn divide_below(
     parent: Option<&PoolName>,
     amount: u64,
-    resource_name: &str,
+    (resource_name, models): (&str, &ResourceSums),
     specs: &BTreeMap<PoolName, PoolSpec>,
     demands: &BTreeMap<PoolName, ResourceSums>,
     granted: &BTreeMap<PoolName, u64>,
     all: &mut BTreeMap<PoolName, ResourceSums>,
 ) {
     let below: Vec<&PoolName> = specs.iter().filter(|(_, s)| s.parent.as_ref() == parent).map(|(n, _)| n).collect();
-    let claim = |pool: &&PoolName| PoolClaim {
+    let claim = |pool: &&PoolName, resource_name: &str| PoolClaim {
         quota: quota(&specs[*pool], resource_name),
         demand: demand_of(pool, resource_name, specs, demands),
         granted: granted.get(*pool).copied().unwrap_or(0),
     };
-    let claims: Vec<PoolClaim> = below.iter().map(claim).collect();
+    let claims_to = |name: &str| -> Vec<PoolClaim> { below.iter().map(|pool| claim(pool, name)).collect() };
+    let mut claims = claims_to(resource_name);
+    if resource_name == "gpu" {
+        let models = models.iter().filter(|(name, _)| name.starts_with("gpu/"));
+        reserve_models(&mut claims, &models.map(|(name, amount)| (*amount, claims_to(name))).collect::<Vec<_>>());
+    }
     let unit = if resource_name.starts_with("gpu") { 1000 } else { 1 };
     for (pool, entitlement) in below.iter().zip(reference_divide(amount, &claims, unit)) {
         add(all.entry((*pool).clone()).or_default(), resource_name, entitlement);
-        divide_below(Some(pool), entitlement, resource_name, specs, demands, granted, all);
+        divide_below(Some(pool), entitlement, (resource_name, models), specs, demands, granted, all);
     }
 }

@@ -2,8 +2,6 @@
 //! any order, as on a very bad day. After each step the invariants of [`super::invariants`] are
 //! checked.
 
-use std::collections::BTreeMap;
-
 use engine::State;
 use engine::commands::{Binding, Command, Cordoning, Expect, Fence, GrantCredit, Growth, Preemption};
 use engine::commands::{Edit, EditableFields};
@@ -22,12 +20,12 @@ use protocol::sku::Sku;
 use protocol::workload::{DataNeed, Dependency, OnClusterLoss};
 
 use super::invariants::{check_nodes, check_step, is_avoided, location_of};
-use super::reference_pools::ResourceSums;
 use super::script::state_of;
-use super::{reference_pools, *};
+use super::*;
 
 use super::operations::{CLUSTERS, DATA, FEW_NAMES, NAMES, Op, POOLS, STATES};
 
+mod entitlements;
 mod preemptions;
 mod settling;
 
@@ -125,27 +123,22 @@ impl History {
                 self.check_plan_variants(&plan, *limit)?;
                 let now = self.state.now.max(UnixMs(self.now));
                 let to_archive = self.state.to_archive(now, MAX_ENDED);
-                let (usable, whole) = super::reference_fleet::fleet(&self.state, &self.fleet.capacity, now);
-                let entitlements = reference_pools::entitlements(&self.state, &usable, &whole, now);
+                self.check_entitlements(&plan, now)?;
                 self.memory = plan.memory;
                 for binding in plan.bindings {
                     self.check_return_to_failure(&binding, now)?;
                     self.check_zones(&binding.key, &binding.cluster, &binding.placement)?;
                     self.bindings.push(binding.clone());
-                    let key = binding.key.clone();
                     let applied = self.apply(Command::Bind(Box::new(binding)))?;
                     applied.map_err(|r| format!("a new binding was rejected: {r}"))?;
-                    self.check_entitlement(&key, &whole, &entitlements)?;
                 }
                 for growth in plan.growths {
                     let attempt =
                         self.state.workloads[&growth.key].live_attempt().ok_or("an attempt grows that is not live")?;
                     self.check_zones(&growth.key, &attempt.cluster, &growth.members)?;
-                    let key = growth.key.clone();
                     self.growths.push(growth.clone());
                     let applied = self.apply(Command::Grow(Box::new(growth)))?;
                     applied.map_err(|r| format!("a new growth was rejected: {r}"))?;
-                    self.check_entitlement(&key, &whole, &entitlements)?;
                 }
                 if let Some(memory) = self.memory.news(&self.state.memory) {
                     let remember = Command::Remember { term: self.state.term, memory: Box::new(memory) };
@@ -367,30 +360,6 @@ impl History {
             },
             Op::Plan { .. } | Op::Tick { .. } | Op::CatchUp { .. } => return None,
         })
-    }
-
-    /// Checks that a pool holds at most its entitlement at the time of the plan.
-    fn check_entitlement(
-        &self,
-        key: &WorkloadKey,
-        whole: &ResourceSums,
-        entitlements: &BTreeMap<PoolName, ResourceSums>,
-    ) -> Result<(), String> {
-        let workload = &self.state.workloads[key];
-        let lost = |w: &Workload| {
-            let lost = |a: &Attempt| self.state.clusters.get(&a.cluster).is_none_or(|c| c.lost_since.is_some());
-            w.attempts.last().is_some_and(lost)
-        };
-        let held = reference_pools::held_by_pool(&self.state, |w| !lost(w));
-        for what in reference_pools::holds(workload).keys() {
-            let of = |sums: Option<&ResourceSums>| sums.and_then(|s| s.get(what)).copied().unwrap_or(0);
-            let (has, entitlement, all) =
-                (of(held.get(&workload.pool)), of(entitlements.get(&workload.pool)), of(Some(whole)));
-            if has > entitlement && entitlement < all && reference_pools::is_divided(&self.state, whole, what) {
-                return Err(format!("{key}: pool {} has {has} {what} and is entitled to {entitlement}", workload.pool));
-            }
-        }
-        Ok(())
     }
 
     /// Returns whether a cluster has copies of all data that a workload requires.

@@ -225,6 +225,33 @@ fn full_log_does_not_keep_command_alive() {
 }
 
 #[test]
+fn full_log_does_not_block_sigkill() {
+    let agent = Agent::with_ttl(5_000);
+    let mut guard = agent.guard(5_000, "trap '' TERM; echo $$; exec yes >&2");
+    let command = first_line(&mut guard);
+    agent.ttl_ms.store(0, Ordering::SeqCst);
+    wait_until("the command has ended", || !lives(&command));
+    let (code, _, err) = ended(guard);
+    assert_eq!(code, Some(75));
+    assert_eq!(err.matches("had no permission to continue").count(), 1);
+}
+
+#[test]
+fn reason_is_logged_during_grace_period() {
+    let agent = Agent::with_ttl(5_000);
+    let mut guard =
+        agent.guard(5_000, "trap '' TERM; trap 'echo alive; exit' USR1; echo $$; while :; do sleep 0.05; done");
+    let command = first_line(&mut guard);
+    agent.ttl_ms.store(0, Ordering::SeqCst);
+    let mut log = BufReader::new(guard.stderr.as_mut().unwrap()).lines();
+    assert!(log.any(|line| line.unwrap().contains("had no permission to continue")));
+    // The command can respond only if SIGKILL has not been sent yet.
+    pod_guard::sys::signal(command.parse().unwrap(), libc::SIGUSR1).unwrap();
+    let (code, out, _) = ended(guard);
+    assert_eq!((code, &*out), (Some(75), "alive\n"));
+}
+
+#[test]
 fn install_copies_working_executable() {
     let dir = tempfile::tempdir().unwrap();
     let to = dir.path().join("guard");

@@ -1,9 +1,11 @@
-//! Runs the container's command under its guard: one thread, besides the one that asks the agent.
+//! Runs the container's command under its guard: one thread, besides those that ask the agent and
+//! log an expiry.
 
 use std::ffi::OsString;
 use std::io;
 use std::os::fd::AsRawFd;
 use std::process::Command;
+use std::thread;
 use std::time::Duration;
 
 use super::agent::{Agent, Outcome};
@@ -143,18 +145,29 @@ impl Guard<'_> {
 
     /// Ends all processes: first by SIGTERM, and after the grace period by SIGKILL.
     fn end(self) -> io::Result<i32> {
-        // Nothing is logged before SIGKILL, because a write blocks while the container's log is full.
         sweep::signal_descendants(&sweep::POLITE, |_| {});
+        // The container may be killed during the grace period, so the reason is logged now. Another
+        // thread does that, because a write blocks while the container's log is full.
+        let reason = self.expiry_reason();
+        let logger = thread::Builder::new().spawn(move || log_final(&reason));
         while clock::since_boot_ms() < self.fence.grace_end() && !is_childless()? {
             sys::wait_readable(&[], Some(Duration::from_millis(END_POLL_MS)))?;
         }
         sweep::signal_descendants(&[libc::SIGKILL], |_| {});
-        let error = self.last_error.map_or_else(String::new, |error| format!(" ({error})"));
+        kill_descendants()?;
+        match logger {
+            Ok(logger) => drop(logger.join()),
+            // The command may have used up the container's process limit.
+            Err(_) => log_final(&self.expiry_reason()),
+        }
+        Ok(FENCED)
+    }
+
+    fn expiry_reason(&self) -> String {
+        let error = self.last_error.as_ref().map_or_else(String::new, |error| format!(" ({error})"));
         let action = if self.child.is_some() { "continue" } else { "start" };
         let seconds = self.after_ms / 1000;
-        log_final(&format!("attempt {} had no permission to {action} for {seconds} s and was ended{error}", attempt()));
-        kill_descendants()?;
-        Ok(FENCED)
+        format!("attempt {} had no permission to {action} for {seconds} s and was ended{error}", attempt())
     }
 }
 

@@ -103,10 +103,11 @@ fn log(line: std::fmt::Arguments<'_>) {
 /// Writes a line to the container's log and, if Kubernetes has created the file for it, as the
 /// termination message.
 fn log_final(line: &str) {
-    log(format_args!("{line}"));
     if let Ok(mut file) = OpenOptions::new().write(true).truncate(true).open(TERMINATION_LOG) {
         let _ = writeln!(file, "{MESSAGE}{line}");
     }
+    // This comes last because it blocks while the log is full.
+    log(format_args!("{line}"));
 }
 
 #[cfg(test)]

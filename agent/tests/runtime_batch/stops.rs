@@ -7,13 +7,14 @@ use std::time::{Duration, Instant};
 
 use agent::guard::{notice, sweep, sys};
 use agent::runtime::{Devices, Runtime};
+use pod_guard::fence::GRACE_MS;
 use protocol::control::{AttemptState, LaunchOrder};
 use protocol::ids::CommandNumber;
 use protocol::resources::Span;
 use protocol::workload::OnClusterLoss;
 use serde_json::json;
 
-use crate::runtime_support::{Rig, eventually, order};
+use crate::runtime_support::{Rig, alive, eventually, guard_pid, order};
 
 /// Takes half a second to save, and needs its child and its standard output for that.
 const JOB: &str = r#"
@@ -106,6 +107,32 @@ async fn fence_expiry_cuts_grace_period_short() {
     rig.runtime.extend_permission(order.attempt, until);
     assert_eq!(rig.ended().await, AttemptState::killed());
     assert!((16..40).contains(&began.elapsed().as_secs()), "{:?}", began.elapsed());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stalled_guard_does_not_extend_grace_period() {
+    const FENCE_MS: u64 = 8_000;
+    let dir = folder();
+    let data_dir = dir.path().join("agent");
+    let mut rig = Rig::new(&data_dir);
+    let mut order = shell(dir.path(), STUBBORN);
+    order.spec.on_cluster_loss = OnClusterLoss::Failover;
+    order.spec.failover_after = Some(Span(FENCE_MS));
+    rig.runtime.start(CommandNumber(1), &order, &Devices::default()).await.unwrap();
+    // The guard caps each permission at `FENCE_MS`, so it expires only during the stall.
+    rig.runtime.extend_permission(order.attempt, agent::clock::monotonic().plus(600_000));
+    eventually("it is ready", || dir.path().join("ready").exists()).await;
+    let guard = guard_pid(&data_dir, order.attempt).unwrap() as i32;
+    sys::signal(guard, libc::SIGSTOP).unwrap();
+    tokio::time::sleep(Duration::from_millis(FENCE_MS + GRACE_MS)).await;
+    let survivors = alive(order.attempt);
+    let resumed = Instant::now();
+    sys::signal(guard, libc::SIGCONT).unwrap();
+    assert!(!survivors.is_empty());
+    eventually("the job is killed", || alive(order.attempt).is_empty()).await;
+    assert!(resumed.elapsed() < Duration::from_millis(GRACE_MS), "{:?}", resumed.elapsed());
+    let state = rig.ended().await;
+    assert!(matches!(&state, AttemptState::Failed { message, .. } if message.contains("no permission")), "{state:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

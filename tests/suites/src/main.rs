@@ -26,7 +26,7 @@ fn main() -> anyhow::Result<ExitCode> {
     let mut lanes: BTreeMap<Lane, Sender<Program>> = BTreeMap::new();
     let built = program::as_built(std::io::stdin().lock(), |program| {
         let lane =
-            if quick_only { lanes::quick(&program.name, program.lane) } else { Some(lanes::complete(program.lane)) };
+            if quick_only { lanes::quick(&program.name, program.kind) } else { Some(lanes::complete(program.kind)) };
         let Some(lane) = lane else { return };
         let lane = lanes.entry(lane).or_insert_with(|| {
             let (lane, programs) = channel();

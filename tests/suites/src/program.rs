@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use serde_json::Value;
 
-use crate::lanes::{self, Lane};
+use crate::lanes::{self, Kind};
 use crate::output;
 
 /// The interval at which a silent program is checked for its end.
@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub struct Program {
     /// `PACKAGE/TARGET`, or `PACKAGE` for the unit tests of a library.
     pub name: String,
-    pub lane: Lane,
+    pub kind: Kind,
     path: PathBuf,
     /// The arguments that select its tests.
     arguments: Vec<&'static str>,
@@ -62,9 +62,10 @@ pub fn as_built(messages: impl BufRead, mut start: impl FnMut(Program)) -> anyho
         match (message["profile"]["test"].as_bool(), message["executable"].as_str()) {
             (Some(true), Some(path)) => {
                 for program in Program::runs(&message, path).with_context(|| format!("cargo's message about {path}"))? {
-                    match program.lane {
-                        Lane::Heavy | Lane::Waiting => waiting.push(program),
-                        Lane::Timed | Lane::CpuBound => after_build.push(program),
+                    if program.kind.starts_during_build() {
+                        waiting.push(program);
+                    } else {
+                        after_build.push(program);
                     }
                 }
             }
@@ -86,10 +87,14 @@ impl Program {
         let folder = Path::new(manifest).parent().context("a manifest lies in a folder")?;
         let package = folder.file_name().context("a package's folder has a name")?.to_string_lossy();
         let target = message["target"]["name"].as_str().context("its target has no name")?;
-        let kind = &message["target"]["kind"][0];
-        let name = if kind == "test" || kind == "bin" { format!("{package}/{target}") } else { package.into_owned() };
+        let target_kind = &message["target"]["kind"][0];
+        let name = if target_kind == "test" || target_kind == "bin" {
+            format!("{package}/{target}")
+        } else {
+            package.into_owned()
+        };
         let run =
-            |(lane, arguments)| Self { name: name.clone(), lane, path: path.into(), arguments, folder: folder.into() };
+            |(kind, arguments)| Self { name: name.clone(), kind, path: path.into(), arguments, folder: folder.into() };
         Ok(lanes::runs(&name).into_iter().map(run).collect())
     }
 
@@ -112,13 +117,12 @@ impl Program {
 
     fn start(&self) -> io::Result<(Child, PipeReader)> {
         let (reader, writer) = io::pipe()?;
-        let mut command = match self.lane {
-            Lane::Heavy | Lane::Waiting | Lane::Timed => Command::new(&self.path),
-            Lane::CpuBound => {
-                let mut nice = Command::new("nice");
-                nice.args(["-n", "19"]).arg(&self.path);
-                nice
-            }
+        let mut command = if self.kind.has_lowest_priority() {
+            let mut nice = Command::new("nice");
+            nice.args(["-n", "19"]).arg(&self.path);
+            nice
+        } else {
+            Command::new(&self.path)
         };
         if self.is_libtest() {
             // Test durations are an unstable feature of libtest, which this variable allows in a

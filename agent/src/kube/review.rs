@@ -99,16 +99,19 @@ impl Reviewer {
 
     /// Waits until another review may start. Fails at once if that takes too long.
     async fn wait_for_start(&self) -> Result<(), ReviewError> {
-        let now = Instant::now();
+        sleep_until(self.reserve_start(Instant::now()).await?).await;
+        Ok(())
+    }
+
+    /// Reserves the next start time, which is in the past during a burst.
+    async fn reserve_start(&self, now: Instant) -> Result<Instant, ReviewError> {
         let mut next_start = self.next_start.lock().await;
         let at = (*next_start).max(now.checked_sub(INTERVAL * BURST).unwrap_or(now));
         if at > now + MAX_WAIT {
             return Err(busy());
         }
         *next_start = at + INTERVAL;
-        drop(next_start);
-        sleep_until(at).await;
-        Ok(())
+        Ok(at)
     }
 
     async fn request(&self, token: &str) -> Result<TokenReviewStatus, ReviewError> {
@@ -289,25 +292,38 @@ pub(crate) mod tests {
         assert!(without(&|s| s["user"]["extra"][NODE_NAME] = json!(["UPPER"])).contains("UPPER"));
     }
 
-    #[tokio::test]
-    async fn token_reviews_are_rate_limited() {
+    fn reviewer() -> Reviewer {
         let client = Client::new(
             tower::service_fn(|_: http::Request<kube::client::Body>| async {
                 Ok::<_, std::io::Error>(http::Response::new(kube::client::Body::empty()))
             }),
             "default",
         );
-        let reviewer = Reviewer::new(client, tokens());
+        Reviewer::new(client, tokens())
+    }
+
+    #[tokio::test]
+    async fn token_reviews_are_rate_limited() {
+        let reviewer = reviewer();
         let began = Instant::now();
-        for _ in 0..BURST {
-            reviewer.wait_for_start().await.unwrap();
-        }
-        assert!(*reviewer.next_start.lock().await <= Instant::now(), "the burst was not delayed");
-        for _ in 0..200 {
+        for _ in 0..BURST + 200 {
             reviewer.wait_for_start().await.unwrap();
         }
         assert!(began.elapsed() >= INTERVAL * 199, "{:?}", began.elapsed());
-        *reviewer.next_start.lock().await = Instant::now() + MAX_WAIT + Duration::from_secs(10);
-        assert_eq!(reviewer.wait_for_start().await, Err(busy()));
+    }
+
+    #[tokio::test]
+    async fn reviews_after_burst_queue_up_to_max_wait() {
+        let reviewer = reviewer();
+        let now = Instant::now();
+        for _ in 0..BURST {
+            assert!(reviewer.reserve_start(now).await.unwrap() <= now);
+        }
+        for wait in (0..).map(|n| INTERVAL * n).take_while(|wait| *wait <= MAX_WAIT) {
+            assert_eq!(reviewer.reserve_start(now).await, Ok(now + wait));
+        }
+        assert_eq!(reviewer.reserve_start(now).await, Err(busy()));
+        let later = now + INTERVAL;
+        assert_eq!(reviewer.reserve_start(later).await, Ok(later + MAX_WAIT), "a refusal reserves nothing");
     }
 }

@@ -41,8 +41,13 @@ impl Gate {
 
     /// True if something may be changed now. False at the deadline itself.
     pub fn is_open(&self) -> bool {
+        self.is_open_by(|| self.now())
+    }
+
+    /// Reads the clock last, so that a suspension during the check counts.
+    fn is_open_by(&self, clock: impl FnOnce() -> MonotonicMs) -> bool {
         let until = self.until_ms.load(Ordering::Acquire);
-        until != SHUT && self.now().0 < until
+        until != SHUT && clock().0 < until
     }
 
     /// Extends the deadline. An earlier one than before changes nothing.
@@ -109,9 +114,10 @@ mod tests {
     #[test]
     fn gate_shuts_at_deadline() {
         let gate = Gate::new();
-        let deadline = gate.now().plus(30);
-        gate.open_until(deadline);
-        assert!(gate.is_open() || gate.now() >= deadline);
+        let start = gate.now();
+        gate.open_until(start.plus(30));
+        assert!(gate.is_open_by(|| start.plus(29)));
+        assert!(!gate.is_open_by(|| start.plus(30)));
         std::thread::sleep(std::time::Duration::from_millis(40));
         assert!(!gate.is_open());
     }

@@ -211,15 +211,25 @@ impl FeedReader {
                 return;
             }
             let left = Duration::from_secs(60).saturating_sub(began.elapsed());
-            match tokio::time::timeout(left, self.inputs.recv()).await {
-                Ok(Some(KubernetesInput::Changed { nodes, gone })) => {
-                    gone.iter().for_each(|name| drop(self.table.remove(name)));
-                    self.table.extend(nodes.into_iter().map(|(node, pods)| (node.name.clone(), (node, pods))));
-                }
-                Ok(Some(KubernetesInput::Current { age_ms })) => self.ages.push(age_ms),
-                Ok(None) => panic!("it ended"),
-                Err(_) => panic!("{now:?} is not {expected:?}"),
+            assert!(tokio::time::timeout(left, self.receive()).await.is_ok(), "{now:?} is not {expected:?}");
+        }
+    }
+
+    async fn next_age(&mut self) -> Duration {
+        let known = self.ages.len();
+        while self.ages.len() == known {
+            tokio::time::timeout(Duration::from_secs(60), self.receive()).await.expect("an age is reported");
+        }
+        Duration::from_millis(self.ages[known])
+    }
+
+    async fn receive(&mut self) {
+        match self.inputs.recv().await.expect("the feed runs") {
+            KubernetesInput::Changed { nodes, gone } => {
+                gone.iter().for_each(|name| drop(self.table.remove(name)));
+                self.table.extend(nodes.into_iter().map(|(node, pods)| (node.name.clone(), (node, pods))));
             }
+            KubernetesInput::Current { age_ms } => self.ages.push(age_ms),
         }
     }
 }
@@ -412,13 +422,20 @@ async fn feed_age_tracks_server_outage() {
     server.response(NODES, vec![Response::Watch(vec![event("MODIFIED", node("a", 11, 2))])]);
     // The pods stay current, but the oldest kind counts.
     server.response(PODS, vec![list(10, None, vec![])]);
-    server.response(PODS, (0..9).map(|_| Response::Watch(vec![])).collect());
+    // The pod's CPU count identifies the last response that the feed has applied.
+    let pod_watch = |n| Response::Watch(vec![event("MODIFIED", pod("p", 10 + n, "a", n))]);
+    server.response(PODS, (1..120).map(pod_watch).collect());
     let mut reader = FeedReader::of(&server).await;
-    reader.until(&[("a", 2, 0)]).await;
+    reader.until_rows(|(node, _)| node.cpu_milli, vec![2_000]).await;
     assert!(reader.ages.iter().max().unwrap() >= &1_000, "{:?}", reader.ages);
-    let is_fresh = |input| matches!(input, KubernetesInput::Current { age_ms: ..1_500 });
-    let recovered = async { while !is_fresh(reader.inputs.recv().await.unwrap()) {} };
-    tokio::time::timeout(Duration::from_secs(20), recovered).await.expect("the age falls after the outage");
+
+    // No information is older than the request for it, however slow the machine is.
+    let age = reader.next_age().await;
+    let (_, pods) = reader.table.values().next().unwrap();
+    let pods_requested = server.requests(PODS)[pods.others.cpu_milli as usize / 1000].0;
+    let outage_ended = server.requests(NODES)[6].0;
+    let limit = outage_ended.min(pods_requested).elapsed();
+    assert!(age <= limit, "{age:?} exceeds {limit:?}");
 }
 
 #[tokio::test]

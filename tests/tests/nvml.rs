@@ -334,11 +334,11 @@ fn stalled_call_is_reported_and_clears_readings() {
 
 #[test]
 fn stalled_call_blocks_neither_startup_nor_shutdown() {
-    let driver = Driver::new(json!({"delays_ms": {"nvmlDeviceGetCount_v2": 15_000}}));
+    let driver = Driver::new(json!({"delays_ms": {"nvmlDeviceGetCount_v2": 600_000}}));
     let start = Instant::now();
     let frame = driver.once();
     assert!(matches!(frame.driver, DriverState::Stalled { ref call, .. } if call == "nvmlDeviceGetCount_v2"));
-    assert!(start.elapsed() < Duration::from_secs(12), "{:?}", start.elapsed());
+    assert!(start.elapsed() < TIMEOUT, "{:?}", start.elapsed());
     driver.set(json!({}));
 }
 

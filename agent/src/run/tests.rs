@@ -345,7 +345,10 @@ async fn standby_replica_refuses_nodes_immediately() {
         panic!("it does not listen")
     };
     let stop = CancellationToken::new();
-    let away = tokio::spawn(refuse_all(endpoint.clone(), stop.clone()));
+    // This runtime has no timers, so any sleep or timeout before the refusal panics.
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    let refusing = refuse_all(endpoint.clone(), stop.clone());
+    let standby = std::thread::spawn(move || runtime.block_on(refusing));
     let began = std::time::Instant::now();
     let client = Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
     let tls = client_config_without_certificate(&authority.certificate, NODE_ALPN).unwrap();
@@ -355,7 +358,7 @@ async fn standby_replica_refuses_nodes_immediately() {
     assert_eq!(closed.error_code, quinn::TransportErrorCode::CONNECTION_REFUSED);
     assert!(began.elapsed() < SOON);
     stop.cancel();
-    away.await.unwrap();
+    standby.join().unwrap();
 }
 
 fn pem(certificate: &CertificateDer<'_>) -> String {

@@ -87,6 +87,7 @@ mod tests {
     use protocol::errors::FailureClass;
     use serde_json::{Value, json};
 
+    use super::super::response_cache::AGE_FACTOR;
     use super::*;
 
     fn warning(name: &str, at: &str, reason: &str, message: &str) -> Value {
@@ -142,11 +143,12 @@ mod tests {
     #[tokio::test]
     async fn expired_event_list_is_read_again() {
         let (api, requested) = server(json!({"metadata": {}, "items": []}));
-        // With equal limits, the lifetime does not depend on the server's latency.
-        let age = Duration::from_millis(50);
-        let errors = PodCreationErrors { lists: ResponseCache::new(age, age) };
+        let min_age = Duration::from_millis(500);
+        let errors = PodCreationErrors::new(min_age);
+        let began = std::time::Instant::now();
         errors.of_owner(&api, "a", Kind::Job, "one").await;
-        tokio::time::sleep(age).await;
+        // A slow response is cached for longer.
+        tokio::time::sleep((began.elapsed() * AGE_FACTOR).clamp(min_age, MAX_AGE)).await;
         errors.of_owner(&api, "a", Kind::Job, "one").await;
         assert_eq!(requested.lock().unwrap().len(), 2);
     }

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 /// A response is used for this many times as long as it took: the controllers of a slow API server
 /// are slow as well, and more requests would slow it down further.
-const AGE_FACTOR: u32 = 10;
+pub(super) const AGE_FACTOR: u32 = 10;
 
 /// Recent responses by request.
 pub(super) struct ResponseCache<K, V> {

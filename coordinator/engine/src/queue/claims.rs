@@ -33,7 +33,11 @@ use crate::quota::reclaim::Rights;
 use crate::state::planner_memory::Claim;
 use crate::state::recently_ended::SETTLING_MS;
 use crate::state::usage::{holds, total};
-use crate::state::{Attempt, State, Workload};
+use crate::state::{Attempt, QueueKey, State, Workload};
+
+/// How long other capacity must stay idle before a gang with victims starts there, in ms. That makes their preemption
+/// needless, so it happens just in time to keep the promise that no GPU is idle for 5 s.
+const UNWANTED_MS: u64 = 3_000;
 
 /// The free capacity of one node that is withheld for members of a claim.
 struct Withheld {
@@ -152,13 +156,14 @@ impl<'a> SchedulingPass<'a> {
         if was_refused(state, stored) || self.stays_over_limit(gang, stored) {
             return None;
         }
-        if gang.phase == Phase::Queued {
+        let is_free = is_free(self.placer.targets.at(cluster), &stored.placement, &assignments);
+        if gang.phase == Phase::Queued && (is_free || self.review.covers(cluster)) {
             let request = self.request_of(gang)?;
             let target = self.placer.targets.at(cluster);
             if !request.permits(target) || !suits(target, &request, &stored.placement) {
                 return None;
             }
-            if is_free(target, &stored.placement, &assignments) && !self.is_cut_short() {
+            if is_free && !self.is_cut_short() {
                 // A limit or a pod rule may still wait for a victim on another node.
                 let is_overdue = self.context.now.0.saturating_sub(stored.until.0) > SETTLING_MS
                     && stored
@@ -171,7 +176,9 @@ impl<'a> SchedulingPass<'a> {
                     return None;
                 }
             }
-        } else if gang.cancel_requested || !gang.live_attempt().is_some_and(Attempt::is_preempted) {
+        } else if gang.phase != Phase::Queued
+            && (gang.cancel_requested || !gang.live_attempt().is_some_and(Attempt::is_preempted))
+        {
             // Only a workload that is being moved has a claim before it is queued.
             return None;
         }
@@ -231,25 +238,50 @@ impl<'a> SchedulingPass<'a> {
 
     /// Binds the gangs with or without victims that fit now, although their claims are not free yet.
     pub(super) fn start_claimants_elsewhere(&mut self, with_victims: bool) {
+        if self.review.is_paused() {
+            self.next.local.fits_since = self.memory.local.fits_since.clone();
+            return;
+        }
         let is_due =
             |claim: &ActiveClaim<'_>| claim.stored.has_victims == with_victims && claim.stored.unconfirmed.is_empty();
         let due = self.claims.all.iter().filter(|(_, claim)| is_due(claim));
         let due: Vec<_> = due.map(|(age, claim)| (*age, claim.gang, claim.withholds_gpus())).collect();
         for (age, gang, withholds_gpus) in due {
-            let Some(request) = self.request_of(gang).filter(|_| !self.is_cut_short()) else { continue };
+            let position = QueueKey::of(gang);
+            let Some(entry) = self.context.state.queue_entry(&gang.pool, position).filter(|_| !self.is_cut_short())
+            else {
+                continue;
+            };
             let version = self.decisions();
-            let room = self.rooms.of((request.class, request.position), &mut self.placer.targets, View::Free, version);
-            if !withholds_gpus && !room.may_hold(request.class) {
+            let room = self.rooms.of((&entry.class, position), &mut self.placer.targets, View::Free, version);
+            if !withholds_gpus && !room.may_hold(&entry.class) {
                 continue;
             }
+            let Ok(request) = self.request(entry) else { continue };
             let Some(mut claim) = self.take_claim(gang.uid) else { continue };
             // Its pool must stay within its entitlement until this plan's preemptions are applied.
             let admission = if self.preemptions.is_empty() { request.admission.borrowing() } else { request.admission };
-            if self.avoiding(&request, |pass| pass.place(&request, admission)).is_err() {
+            let started = self.avoiding(&request, |pass| {
+                let place = pass.find_place(&request, admission).ok()?;
+                (!with_victims || pass.has_long_fitted(gang.uid)).then(|| pass.bind(&request, place))
+            });
+            if started.is_none() {
                 claim.withhold(self.placer.targets.at_mut(claim.cluster));
                 self.insert_claim(age, claim);
             }
         }
+    }
+
+    /// Notes that a gang fits elsewhere. Returns true once it has done so for [`UNWANTED_MS`].
+    fn has_long_fitted(&mut self, gang: Uid) -> bool {
+        let now = self.context.now;
+        let since = self.memory.local.fits_since.get(&gang).copied().unwrap_or(now);
+        let due = UnixMs(since.0.saturating_add(UNWANTED_MS));
+        if due > now {
+            self.next.local.fits_since.insert(gang, since);
+            self.plan_again_at(due);
+        }
+        due <= now
     }
 
     /// Adds a new claim.

@@ -64,6 +64,8 @@ pub(crate) struct LocalMemory {
     pub(crate) next_plan: Option<UnixMs>,
     pub(crate) sweep: Sweep,
     pub(crate) earmarks: OrdMap<Uid, Arc<Earmark>>,
+    /// Since when gangs with victims have fitted elsewhere.
+    pub(crate) fits_since: OrdMap<Uid, UnixMs>,
     /// When the users of fair-share pools last got capacity.
     pub(crate) served_at: OrdMap<(PoolName, Tenant), UnixMs>,
 }

@@ -313,7 +313,9 @@ impl<'s, 'a> Search<'s, 'a> {
         let Query { rights, scope, .. } = *self.query;
         let released = &self.selection.released;
         let may_replace = rights.state.level >= Level(7) && scope.is_some_and(|scope| !scope.other_pools);
-        let entitlement = rights.exceeded_entitlement(held, released, may_replace);
+        // Backfills that only hold its quota go on as borrowers, unless the gang reclaims capacity from other pools.
+        let may_borrow = may_replace && scope.is_some_and(|scope| scope.backfills);
+        let entitlement = rights.exceeded_entitlement(held, released, may_replace).filter(|_| !may_borrow);
         let of_pool =
             entitlement.map(|resource| (&rights.by.pool, resource)).or_else(|| rights.exceeded_limit(held, released));
         let of_fleet = || Some((None, rights.ledger.static_shortage(&rights.by.pool, held, released)?));

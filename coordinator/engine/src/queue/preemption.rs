@@ -61,10 +61,12 @@ impl<'a> SchedulingPass<'a> {
                 self.pools[queued.pool].wants_more = true;
                 return Next::OtherClass;
             }
+            let work = self.review.victim_work;
             let found = self.find_room(queued, request, is_within, is_ripe);
             if let Some(set) = found.as_ref().filter(|set| set.protected_until().is_none()) {
                 self.pools[queued.pool].preempts |= !set.victims.is_empty();
                 self.claim(request, set, false);
+                self.review.reward(self.review.victim_work - work);
                 return Next::SameClass;
             }
             self.review.sweep.searched.insert(uid);

@@ -103,7 +103,7 @@ impl<'a> SchedulingPass<'a> {
 
 /// Returns the most GPUs that are free in a cluster once all pools are back at their entitlements, in thousandths.
 fn obtainable_gpus(survey: &Survey<'_>, ledger: &Ledger<'_>) -> u64 {
-    let borrowed = survey.candidates.pools.iter().map(|pool| {
+    let borrowed = survey.candidates.pools.iter().filter(|pool| pool.borrows).map(|pool| {
         let excess =
             |resource: &Resource| ledger.excess(pool.name, resource, &NOTHING).map(|(held, entitled)| held - entitled);
         let excess: u64 = ledger.divided.iter().filter(|resource| is_gpu(resource)).filter_map(excess).sum();

@@ -34,6 +34,11 @@ const SURVEY_COST: usize = 2;
 /// A plan with less work is followed by no pause.
 const LIGHT_WORK: usize = 5_000;
 
+/// A pause lasts a millisecond for this much work.
+const WORK_PER_PAUSED_MS: usize = 50;
+/// The most time that a sweep over all clusters spends in pauses, in ms.
+const SWEEP_MS: usize = 800;
+
 /// The searches of one plan.
 pub(super) struct Review<'a> {
     pub(super) sweep: Sweep,
@@ -126,6 +131,12 @@ impl<'a> Review<'a> {
         self.victim_work < self.victim_budget
     }
 
+    /// Extends the budget after a search of this cost has succeeded. When a thousand gangs are owed capacity, their
+    /// deadline matters more than the length of a plan.
+    pub(super) fn reward(&mut self, work: usize) {
+        self.victim_budget += work * 7 / 8;
+    }
+
     /// Returns whether a gang has its search for victims in this plan.
     pub(super) fn may_search(&mut self, gang: &QueueEntry) -> bool {
         if self.window.is_empty() || self.sweep.searched.contains(&gang.uid) {
@@ -177,7 +188,9 @@ impl<'a> Review<'a> {
             sweep.searched.clear();
         }
         let work = self.survey_work + self.victim_work + self.reservation_work;
-        let next = UnixMs(now.0.saturating_add(work as u64 / 500));
+        // Unfinished searches go on at once. Otherwise the pauses of all windows add up to at most `SWEEP_MS`.
+        let longest_ms = if self.holds_window { 0 } else { SWEEP_MS * self.window.len() / self.clusters };
+        let next = UnixMs(now.0.saturating_add((work / WORK_PER_PAUSED_MS).min(longest_ms) as u64));
         sweep.pauses_until = (work >= LIGHT_WORK).then_some(next);
         let goes_on = sweep.window > 0 || self.postpones_search || self.postpones_reservation;
         (goes_on && has_blocked).then_some(next)

@@ -20,7 +20,6 @@ use crate::placement::fit::packing_order;
 use crate::placement::free_capacity::{FreeCapacity, NewNode};
 use crate::placement::free_resources::{DEVICE, FreeResources};
 use crate::placement::plan_cache::{NodeRows, free_after_attempts};
-use crate::quota::ledger::{Ledger, NOTHING};
 use crate::state::{Attempt, Workload};
 
 /// How long after its grace period an attempt is still expected to end, in ms. Then others are preempted instead.
@@ -136,8 +135,8 @@ impl<'a> SchedulingPass<'a> {
                 Some(deadline) => self.plan_again_at(deadline),
             }
         }
-        survey.candidates.index(survey.nodes.len());
-        survey.reclaimable = (!state.pools.is_unconfigured()).then(|| survey.without_borrowers(&self.ledger));
+        survey.candidates.index(survey.nodes.len(), &self.ledger);
+        survey.reclaimable = (!state.pools.is_unconfigured()).then(|| survey.without_borrowers());
         self.review.surveys.insert(cluster, survey);
     }
 }
@@ -267,17 +266,13 @@ impl<'a> Survey<'a> {
         self.outlook.by_node().map(|(_, free)| free.gpu_milli).sum()
     }
 
-    fn without_borrowers(&self, ledger: &Ledger<'_>) -> FreeCapacity {
+    fn without_borrowers(&self) -> FreeCapacity {
         let pools = &self.candidates.pools;
-        let borrows: Vec<bool> = pools
-            .iter()
-            .map(|pool| ledger.divided.iter().any(|resource| ledger.excess(pool.name, resource, &NOTHING).is_some()))
-            .collect();
         let nodes = (0u32..).zip(self.nodes).map(|(row, node)| {
             let borrowed = self
                 .candidates
                 .on_node(row)
-                .filter(|(candidate, _)| borrows[candidate.pool] && candidate.kind != Kind::Claim);
+                .filter(|(candidate, _)| pools[candidate.pool].borrows && candidate.kind != Kind::Claim);
             let free = free_after_attempts(node).map(|whole| {
                 let free = self.free_after(
                     row,

@@ -156,7 +156,12 @@ impl<'a> Ledger<'a> {
 
     /// Returns true if any pool exceeds its entitlement.
     pub(crate) fn has_borrowers(&self) -> bool {
-        self.held.keys().any(|pool| self.divided.iter().any(|resource| self.excess(pool, resource, &NOTHING).is_some()))
+        self.held.keys().any(|pool| self.borrows(pool))
+    }
+
+    /// Returns true if a pool exceeds its entitlement to any resource.
+    pub(crate) fn borrows(&self, pool: &PoolName) -> bool {
+        self.divided.iter().any(|resource| self.excess(pool, resource, &NOTHING).is_some())
     }
 
     /// Adds what a placed gang holds.

@@ -26,7 +26,7 @@ pub(crate) struct Rights<'r> {
     /// Whether victims move to other nodes, so that every pool holds as much as before.
     pub(crate) moves: bool,
     /// Whether the gang's GPUs are within its pool's reservation.
-    is_guaranteed: bool,
+    pub(crate) is_guaranteed: bool,
     pub(crate) now: UnixMs,
 }
 

@@ -24,6 +24,7 @@ use crate::placement::clusters::TargetCluster;
 use crate::placement::plan_cache::NodeRows;
 use crate::queue::PlanContext;
 use crate::queue::survey::{is_share, on_rows};
+use crate::quota::ledger::Ledger;
 use crate::state::attained_service::{size, step};
 use crate::state::usage::total;
 use crate::state::{Attempt, State, Workload};
@@ -86,6 +87,10 @@ pub(in crate::queue) struct PoolCandidates<'a> {
     pub(in crate::queue) gpus: u64,
     pub(in crate::queue) largest: u64,
     pub(in crate::queue) has_members: bool,
+    /// Whether any has no GPU.
+    pub(super) has_cpu_only: bool,
+    /// Whether it exceeded an entitlement when the cluster was surveyed.
+    pub(in crate::queue) borrows: bool,
     /// Whether any has a share of a GPU.
     pub(in crate::queue) has_shares: bool,
     /// The lowest priority of its claims, and of its attempts.
@@ -187,6 +192,8 @@ impl<'a> Candidates<'a> {
                 gpus: 0,
                 largest: 0,
                 has_members: false,
+                has_cpu_only: false,
+                borrows: false,
                 has_shares: false,
                 lowest_claim: i32::MAX,
                 lowest_attempt: i32::MAX,
@@ -212,7 +219,8 @@ impl<'a> Candidates<'a> {
     }
 
     /// Sorts and indexes the candidates once all are added.
-    pub(in crate::queue) fn index(&mut self, nodes: usize) {
+    pub(in crate::queue) fn index(&mut self, nodes: usize, ledger: &Ledger<'_>) {
+        self.pools.iter_mut().for_each(|pool| pool.borrows = ledger.borrows(pool.name));
         self.all.sort_by_cached_key(|candidate| (candidate.protected_until, candidate.kind, candidate.cost));
         self.by_node = vec![SmallVec::new(); nodes];
         for (index, candidate) in self.all.iter_mut().enumerate() {
@@ -226,6 +234,7 @@ impl<'a> Candidates<'a> {
             let pool = &mut self.pools[candidate.pool];
             pool.indices.push(index);
             pool.has_shares |= candidate.members.iter().any(|group| is_share(&group.each));
+            pool.has_cpu_only |= candidate.total.gpu_milli == 0;
             pool.gpus += candidate.total.gpu_milli;
             pool.largest = pool.largest.max(candidate.total.gpu_milli);
             pool.longest = pool.longest.max(candidate.cost.attained.0);

@@ -70,7 +70,11 @@ enum Right {
 impl Offers {
     pub(super) fn new(candidates: &Candidates<'_>, rights: &Rights<'_>, scope: Scope) -> Self {
         let mut all = vec![None; candidates.all.len()];
-        for pool in candidates.pools.iter().filter(|pool| scope.other_pools || *pool.name == rights.by.pool) {
+        let may_lose =
+            |pool: &PoolCandidates<'_>| pool.borrows || pool.has_cpu_only || rights.is_guaranteed || rights.moves;
+        for pool in
+            candidates.pools.iter().filter(|pool| (scope.other_pools && may_lose(pool)) || *pool.name == rights.by.pool)
+        {
             let right = right_in(pool, rights, scope);
             for candidate in
                 pool.indices.iter().map(|index| &candidates.all[*index]).filter(|candidate| !candidate.is_taken)
@@ -112,7 +116,7 @@ fn right_in<'r>(
     let uses_gpus = rights.needs.of(&Resource::Gpu) > 0;
     let exceeds = |of_gpus: bool| {
         let mut resources = rights.needs.0.keys().filter(|resource| is_gpu(resource) == of_gpus);
-        resources.any(|resource| rights.ledger.excess(pool.name, resource, &NOTHING).is_some())
+        pool.borrows && resources.any(|resource| rights.ledger.excess(pool.name, resource, &NOTHING).is_some())
     };
     let borrows_gpus = exceeds(true);
     let borrows_rest = exceeds(false);

@@ -26,7 +26,7 @@ fn elastic_histories_exercise_growing_and_shrinking() {
     let mut runner = proptest::test_runner::TestRunner::deterministic();
     let histories = stretching();
     let (mut came, mut went) = (0, 0);
-    for _ in 0..100 {
+    for _ in 0..150 {
         let seen = run(&histories.new_tree(&mut runner).unwrap().current()).unwrap();
         (came, went) = (came + seen.resized.0, went + seen.resized.1);
     }

@@ -1,11 +1,10 @@
 //! Checks that a preemption lets its gang start, and that nothing is preempted in vain.
 
-use std::collections::BTreeSet;
-
 use engine::commands::{Preemption, Shrink, Victim};
-use engine::state::{Cluster, Workload};
+use engine::state::Workload;
 use protocol::control::GroupPlacement;
 use protocol::ids::*;
+use protocol::pool::Lending;
 use protocol::resources::Resources;
 
 use super::History;
@@ -18,13 +17,9 @@ impl History {
         let by = &self.state.workloads[&p.by];
         // The head of a Ray workload is tiny, so only the workers count.
         let need = by.spec.gang().pop().unwrap();
-        let attempt = |key: &WorkloadKey| self.state.workloads[key].attempts.last().unwrap();
-        let was_backfilled = |key: &WorkloadKey| attempt(key).decision.bypassed.iter().any(|gang| gang.uid == p.by_uid);
-        let preempted: Vec<&WorkloadKey> =
-            p.victims.iter().map(|v| &v.key).chain(p.shrinks.iter().map(|s| &s.key)).collect();
-        let clusters: BTreeSet<&ClusterName> = preempted.iter().map(|key| &attempt(key).cluster).collect();
-        // Backfilled workloads may have to return quota in one cluster and capacity in another.
-        let only_backfilled = p.shrinks.is_empty() && p.victims.iter().all(|v| was_backfilled(&v.key));
+        // Victims in other clusters may return quota.
+        let claim = self.memory.claimed().find(|(gang, _)| *gang == p.by_uid);
+        let (_, (cluster, claimed)) = claim.ok_or_else(|| format!("{} preempts without a claim", p.by))?;
         let ends = |victims: &[Victim], w: &Workload| {
             victims.iter().any(|v| v.uid == w.uid) || w.attempts.last().is_some_and(|a| a.stop.is_some())
         };
@@ -46,13 +41,29 @@ impl History {
             }
             sum
         };
-        // Unless `all` is set, nodes that are reserved for other gangs do not count.
-        let members_in = |cluster: &ClusterName, victims: &[Victim], shrinks: &[Shrink], all: bool| -> u64 {
+        for node in &self.fleet.capacity.clusters[cluster].nodes {
+            let mut used = on_node(claimed, &node.name);
+            if used == Resources::ZERO {
+                continue;
+            }
+            for w in self.state.workloads() {
+                if let Some(attempt) = w.live_attempt().filter(|attempt| attempt.cluster == *cluster) {
+                    let held: Vec<_> = attempt.held().cloned().collect();
+                    used += on_node(&held, &node.name)
+                        .saturating_sub(&on_node(&freed(&p.victims, &p.shrinks, w), &node.name));
+                }
+            }
+            if !used.fits_in(&node.total) {
+                return Err(format!("{} preempts, and would still not fit on {}", p.by, node.name));
+            }
+        }
+        // Nodes that are reserved for other gangs do not count.
+        let members = |victims: &[Victim], shrinks: &[Shrink]| -> u64 {
             let Some(frame) = self.fleet.capacity.clusters.get(cluster) else { return 0 };
             let incarnation = self.state.clusters[cluster].incarnation;
             let of_model = frame.nodes.iter().filter(|n| need.each.gpu_milli == 0 || n.sku.is_some());
             of_model
-                .filter(|node| all || !self.is_reserved_for_other(p.by_uid, cluster, &node.name))
+                .filter(|node| !self.is_reserved_for_other(p.by_uid, cluster, &node.name))
                 .map(|node| {
                     // The free capacity of the frame, less what it does not include yet, plus what
                     // would be freed.
@@ -77,20 +88,15 @@ impl History {
                 })
                 .sum()
         };
-        let members = |victims: &[Victim], shrinks: &[Shrink], all: bool| {
-            let open = |c: &&Cluster| c.lost_since.is_none() && c.cordon.is_none();
-            let usable = self.state.clusters.values().filter(open).map(|c| &c.info.name);
-            let relevant = usable.filter(|name| only_backfilled || clusters.contains(*name));
-            relevant.map(|name| members_in(name, victims, shrinks, all)).max().unwrap_or(0)
-        };
-        let after = members(&p.victims, &p.shrinks, true);
-        if (!only_backfilled && clusters.len() > 1) || after < u64::from(need.count) {
-            return Err(format!("{preempted:?} are preempted for {}, which would still not fit: {after}", p.by));
-        }
         let enough = |victims: &[Victim], shrinks: &[Shrink]| {
-            by.spec.batch.is_some() && members(victims, shrinks, false) >= u64::from(need.count)
+            by.spec.batch.is_some() && members(victims, shrinks) >= u64::from(need.count)
         };
-        let other_pool = |key: &WorkloadKey| self.state.workloads[key].pool != by.pool;
+        // Other pools hold the gang's quota only through a parent's limit, or if the rest is reserved as STATIC.
+        let pools = self.state.pools.all();
+        let has_static =
+            pools.values().flat_map(|spec| spec.resources.0.values()).any(|quota| quota.lending == Lending::Static);
+        let shares_quota = has_static || pools[&by.pool].parent.is_some();
+        let other_pool = |key: &WorkloadKey| !shares_quota && self.state.workloads[key].pool != by.pool;
         for spared in p.victims.iter().filter(|v| other_pool(&v.key)) {
             let fewer: Vec<Victim> = p.victims.iter().filter(|v| v.uid != spared.uid).cloned().collect();
             if enough(&fewer, &p.shrinks) {
@@ -108,8 +114,12 @@ impl History {
 
     /// Returns whether a node is reserved for another gang.
     fn is_reserved_for_other(&self, uid: Uid, cluster: &ClusterName, node: &NodeName) -> bool {
-        self.memory
-            .reserved()
-            .any(|(holder, (reserved_in, nodes))| holder != uid && reserved_in == cluster && nodes.contains(node))
+        let claims = self.memory.claimed().filter(|(gang, (claimed_in, _))| *gang != uid && *claimed_in == cluster);
+        let mut claimed = claims.flat_map(|(_, (_, groups))| groups).flat_map(|group| &group.nodes);
+        claimed.any(|share| share.node == *node)
+            || self
+                .memory
+                .reserved()
+                .any(|(holder, (reserved_in, nodes))| holder != uid && reserved_in == cluster && nodes.contains(node))
     }
 }

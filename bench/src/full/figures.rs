@@ -43,8 +43,9 @@ pub async fn of(federation: &Federation, load: Load, phases: &Phases) -> Value {
     let verdicts: Vec<Verdict> = reads.filter_map(std::future::ready).collect().await;
     let count = |wanted| verdicts.iter().filter(|verdict| **verdict == wanted).count();
     figures["preemptions"] = json!(victims.len());
-    figures["wasted_preemptions"] = json!(victims.len() - count(Verdict::Used));
+    figures["wasted_preemptions"] = json!(victims.len() - count(Verdict::Used) - count(Verdict::UsedQuota));
     figures["details"] = json!({
+        "preemptor_used_only_quota": count(Verdict::UsedQuota),
         "preemptor_not_bound": count(Verdict::NotBound),
         "preemptor_bound_elsewhere": count(Verdict::BoundElsewhere),
         "preemptor_unknown": victims.len() - verdicts.len(),
@@ -91,5 +92,9 @@ async fn verdict(federation: &Federation, leader: SocketAddr, runtime: &Runtime,
     let path = format!("/apis/tidewater.dev/v1/namespaces/bench/workloads/w{job}?consistency=stale");
     let workload = federation.get(leader, &path).await.ok()?;
     let (_, rest) = workload.split_once(&format!("attempt {} is preempted by bench/", attempt.number))?;
-    Some(runtime.history.verdict(victim, number_of(rest.split(' ').next()?)?))
+    let preemptor = number_of(rest.split(' ').next()?)?;
+    Some(match runtime.history.verdict(victim, preemptor) {
+        Verdict::BoundElsewhere if runtime.jobs[job].pool == runtime.jobs[preemptor].pool => Verdict::UsedQuota,
+        verdict => verdict,
+    })
 }

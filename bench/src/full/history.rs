@@ -29,6 +29,8 @@ pub enum Verdict {
     Used,
     /// The preemptor did not start in time.
     NotBound,
+    /// It started in time on other nodes, with the quota that a backfill of its own pool returned.
+    UsedQuota,
     /// It started on none of the victim's nodes.
     BoundElsewhere,
 }

@@ -24,6 +24,7 @@ use crate::queue::reservations::ReservationAccess;
 use crate::queue::survey::Survey;
 use crate::quota::reclaim::Rights;
 use crate::state::usage::holds_any;
+use crate::state::{Attempt, TimelineEvent, Workload};
 
 /// How many nodes beyond the size of a group are compared at a time: those of the cheapest candidates.
 const SAMPLED_NODES: usize = 64;
@@ -313,9 +314,7 @@ impl<'s, 'a> Search<'s, 'a> {
         let Query { rights, scope, .. } = *self.query;
         let released = &self.selection.released;
         let may_replace = rights.state.level >= Level(7) && scope.is_some_and(|scope| !scope.other_pools);
-        // Backfills that only hold its quota go on as borrowers, unless the gang reclaims capacity from other pools.
-        let may_borrow = may_replace && scope.is_some_and(|scope| scope.backfills);
-        let entitlement = rights.exceeded_entitlement(held, released, may_replace).filter(|_| !may_borrow);
+        let entitlement = rights.exceeded_entitlement(held, released, may_replace);
         let of_pool =
             entitlement.map(|resource| (&rights.by.pool, resource)).or_else(|| rights.exceeded_limit(held, released));
         let of_fleet = || Some((None, rights.ledger.static_shortage(&rights.by.pool, held, released)?));
@@ -342,12 +341,20 @@ impl<'s, 'a> Search<'s, 'a> {
         offers.sort_unstable();
         let pools = &self.query.rights.state.pools;
         while let Some((pool, resource)) = self.lacking(held) {
+            // A job that ends only for the entitlement may borrow again at once, and the gang may then be preempted for
+            // that. Two pools would repeat this for ever.
+            let Query { rights, scope, .. } = *self.query;
+            let may_repeat = scope.is_some_and(|scope| scope.other_pools)
+                && pool.is_some()
+                && was_preempted(rights.by)
+                && rights.exceeded_limit(held, &self.selection.released).is_none();
             let is_freed = offers.iter().any(|(offer, cluster)| {
                 let other = others.get(cluster);
                 let candidate = &other.unwrap_or(self.trial.survey).candidates.all[offer.candidate];
                 let helps =
                     pools.with_ancestors(&candidate.workload.pool).any(|above| pool.is_none_or(|pool| above == pool))
-                        && holds_any(&candidate.members, resource);
+                        && holds_any(&candidate.members, resource)
+                        && !(may_repeat && yielded_in_vain(candidate.workload));
                 let is_added = helps
                     && match other {
                         Some(survey) => self.selection.push(*cluster, &survey.candidates, *offer).is_some(),
@@ -381,4 +388,19 @@ impl<'s, 'a> Search<'s, 'a> {
             self.trial.set(index, pick, !is_spared);
         }
     }
+}
+
+fn was_preempted(workload: &Workload) -> bool {
+    workload.attempts.last().is_some_and(Attempt::is_preempted)
+}
+
+/// Returns true if a workload's last preemption was for its own pool, and it was back within a minute of its end.
+fn yielded_in_vain(workload: &Workload) -> bool {
+    let last = workload.timeline.iter().rev().find_map(|entry| match &entry.what {
+        TimelineEvent::Preempted { pool, .. } | TimelineEvent::Shrunk { pool, .. } => Some((pool, entry.at)),
+        _ => None,
+    });
+    let Some(((pool, at), attempt)) = last.zip(workload.live_attempt()) else { return false };
+    let back_at = attempt.resize.as_ref().and(attempt.sized_at()).unwrap_or(attempt.bound_at);
+    *pool == workload.pool && back_at.0.saturating_sub(at.0) <= workload.spec.longest_grace_period().0 + 60_000
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use protocol::control::GroupPlacement;
-use protocol::ids::{Uid, UnixMs};
+use protocol::ids::{PoolName, Uid, UnixMs};
 use protocol::placement::members;
 use protocol::workload::GroupNeed;
 
@@ -132,17 +132,45 @@ impl<'a> SchedulingPass<'a> {
     pub(super) fn restore_claims(&mut self) {
         let memory = self.memory;
         let mut waiting = vec![];
-        for stored in &memory.claims {
+        let freed: Vec<PoolAmounts> = memory.claims.iter().map(|claim| self.freed_quota(claim)).collect();
+        freed.iter().for_each(|quota| self.ledger.withhold(quota));
+        for (stored, quota) in memory.claims.iter().zip(&freed) {
+            self.ledger.put_back(quota);
             let Some(mut claim) = self.restore_claim(stored) else { continue };
+            self.ledger.withhold(quota);
             claim.withhold(self.placer.targets.at_mut(claim.cluster));
-            waiting.push(claim);
+            waiting.push((claim, quota));
         }
-        // Only now do they count against limits, which their own pools' victims may still fill.
-        waiting.into_iter().for_each(|claim| self.count_claim(claim));
+        // Only now do they count fully against limits, which their own pools' victims may still fill.
+        for (claim, quota) in waiting {
+            self.ledger.put_back(quota);
+            self.count_claim(claim);
+        }
         self.start_claimants_elsewhere(false);
         if self.claims.iter().any(|claim| self.review.covers(claim.cluster)) {
             self.survey_window();
         }
+    }
+
+    /// Returns the part of each limit that a claim needs, and that its victims no longer hold.
+    fn freed_quota(&self, claim: &Claim) -> PoolAmounts {
+        let state = self.context.state;
+        let gang = claim
+            .victims
+            .first()
+            .and_then(|_| state.workload_by_uid(claim.uid))
+            .filter(|gang| gang.phase == Phase::Queued);
+        let has_limit = |pool: &&PoolName| {
+            state.pools.spec(pool).is_some_and(|spec| spec.resources.0.values().any(|quota| quota.limit.is_some()))
+        };
+        let freed = |limited: &PoolName| {
+            let victims = claim.victims.iter().filter_map(|uid| state.workload_by_uid(*uid));
+            let below = victims.filter(|victim| state.pools.with_ancestors(&victim.pool).any(|pool| pool == limited));
+            let mut freed = holds(&claim.placement);
+            freed.take_all(&holds(below.filter_map(Workload::live_attempt).flat_map(Attempt::ending)));
+            (limited.clone(), freed)
+        };
+        gang.into_iter().flat_map(|gang| state.pools.with_ancestors(&gang.pool)).filter(has_limit).map(freed).collect()
     }
 
     /// Returns a claim if it still has to wait.
@@ -242,8 +270,9 @@ impl<'a> SchedulingPass<'a> {
             self.next.local.fits_since = self.memory.local.fits_since.clone();
             return;
         }
-        let is_due =
-            |claim: &ActiveClaim<'_>| claim.stored.has_victims == with_victims && claim.stored.unconfirmed.is_empty();
+        let is_due = |claim: &ActiveClaim<'_>| {
+            claim.stored.victims.is_empty() != with_victims && claim.stored.unconfirmed.is_empty()
+        };
         let due = self.claims.all.iter().filter(|(_, claim)| is_due(claim));
         let due: Vec<_> = due.map(|(age, claim)| (*age, claim.gang, claim.withholds_gpus())).collect();
         for (age, gang, withholds_gpus) in due {

@@ -94,7 +94,7 @@ impl<'a> SchedulingPass<'a> {
                 cluster: of_gang.cluster.clone(),
                 placement,
                 bypassed: workload.live_attempt().map(|attempt| attempt.decision.bypassed.clone()).unwrap_or_default(),
-                has_victims: false,
+                victims: vec![],
                 unconfirmed: vec![],
                 ..*of_gang
             };

@@ -202,7 +202,7 @@ impl<'a> SchedulingPass<'a> {
         let gang = request.workload;
         let mut last = self.last_end(set);
         let mut unconfirmed = vec![];
-        let mut has_victims = false;
+        let mut victims = BTreeSet::new();
         for pick in &set.victims {
             let victim = pick.workload;
             let end = victim
@@ -213,7 +213,10 @@ impl<'a> SchedulingPass<'a> {
                 survey.vacate(self.placer.targets.at(pick.cluster), victim, &*pick.members, end);
             }
             last = last.max(end.map(|end| (end, victim.uid)));
-            has_victims |= self.claims.of(victim.uid).is_none_or(|claim| claim.stored.has_victims);
+            match self.claims.of(victim.uid) {
+                Some(overtaken) => victims.extend(&overtaken.stored.victims),
+                None => victims.extend([victim.uid]),
+            }
             match victim.live_attempt() {
                 Some(attempt) => {
                     self.ledger.preempt(&victim.pool, &pick.held);
@@ -243,7 +246,7 @@ impl<'a> SchedulingPass<'a> {
             ),
             until: last.map_or(now, |(end, _)| end),
             last: last.map(|(_, uid)| uid),
-            has_victims,
+            victims: victims.into_iter().collect(),
             unconfirmed,
             doubted_since: None,
         };

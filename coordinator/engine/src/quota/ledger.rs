@@ -181,6 +181,16 @@ impl<'a> Ledger<'a> {
         self.claimed.entry(gang.pool.clone()).or_default().take_all(amounts);
     }
 
+    /// Keeps a part of these pools' limits from everybody.
+    pub(crate) fn withhold(&mut self, quota: &PoolAmounts) {
+        quota.iter().for_each(|(pool, amounts)| self.tree.entry(pool.clone()).or_default().add_all(amounts));
+    }
+
+    /// Undoes [`Self::withhold`].
+    pub(crate) fn put_back(&mut self, quota: &PoolAmounts) {
+        quota.iter().for_each(|(pool, amounts)| self.tree.entry(pool.clone()).or_default().take_all(amounts));
+    }
+
     /// Notes that a pool gives up what preempted members hold.
     pub(crate) fn preempt(&mut self, pool: &PoolName, amounts: &Amounts) {
         self.unused.take();

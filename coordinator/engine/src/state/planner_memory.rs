@@ -99,8 +99,8 @@ pub(crate) struct Claim {
     pub(crate) until: UnixMs,
     /// The workload with that grace period.
     pub(crate) last: Option<Uid>,
-    /// True if workloads were preempted for it.
-    pub(crate) has_victims: bool,
+    /// The workloads that were preempted for it.
+    pub(crate) victims: Vec<Uid>,
     /// Until a plan has seen the preemption applied: each victim, with the last command that had sized it.
     pub(crate) unconfirmed: Vec<(Uid, CommandNumber)>,
     /// Since when the ending attempts have not seemed to free enough.

@@ -124,3 +124,30 @@ fn backfill_by_estimate_does_not_outlast_the_reclaim_delay() {
         world.assert_running("gang", 1);
     }
 }
+
+#[test]
+fn freed_quota_stays_with_its_gang() {
+    let mut world = World::new(&["1xL4 3xH100"], DELAY_MS, LAGS[0]);
+    world.pool("a", "gpu=0/16 within");
+    world.start_on(0, "slow", "pool=a w=1x8xL4 grace=20000");
+    world.start_on(1, "quick", "pool=a w=1x8xH100 priority=1");
+    world.submit_many("urgent", 2, "pool=a w=1x8xH100 priority=9");
+    world.run(OWED_MS);
+    world.assert_running("urgent1", 1);
+    world.run(20_000);
+    world.assert_running("urgent", 2);
+}
+
+#[test]
+fn pools_do_not_trade_a_scarce_node_for_ever() {
+    let mut world = World::new(&["2xH100 1xL4"], DELAY_MS, LAGS[0]);
+    for pool in ["a", "b"] {
+        world.pool(pool, "within");
+        world.submit(&format!("routine-{pool}"), &format!("pool={pool} w=1x8xH100"));
+        world.run(1_000);
+        world.submit(&format!("urgent-{pool}"), &format!("pool={pool} w=1x8xL4 priority=1"));
+    }
+    world.settle(30_000);
+    world.assert_running("routine", 2);
+    world.assert_running("urgent", 1);
+}

@@ -54,7 +54,10 @@ impl History {
                 }
             }
             if !used.fits_in(&node.total) {
-                return Err(format!("{} preempts, and would still not fit on {}", p.by, node.name));
+                return Err(format!(
+                    "{} preempts, and would still not fit: {used:?} on {node:?}, with {claimed:?} after {p:?}",
+                    p.by
+                ));
             }
         }
         // Nodes that are reserved for other gangs do not count.

@@ -20,7 +20,7 @@ use protocol::workload::Preemptible;
 use super::SchedulingPass;
 use super::request::ClassId;
 use crate::commands::GrantCredit;
-use crate::quota::admission::{over_limit, over_reservation};
+use crate::quota::admission::could_ever_admit;
 use crate::quota::division::{Entitlements, allocation_unit, with_grants, without_grants};
 use crate::state::Workload;
 use crate::state::attained_service::size_of_gang;
@@ -50,11 +50,9 @@ impl<'a> SchedulingPass<'a> {
         let ready = entries.filter(|entry| !entry.dependent && !self.unplaceable.contains(&ClassId::of(&entry.class)));
         ready.take(FIRST_GANGS).filter_map(move |entry| {
             let gang = needs(&entry.class.gang);
-            let is_guaranteed = |spec| over_reservation(spec, pool, &Amounts::default(), &gang).is_none();
             let could_start = entry.not_before <= Some(self.context.now)
                 && gang.iter().all(|(resource, needs)| needs <= self.ledger.fleet.of(resource))
-                && over_limit(&state.pools, &BTreeMap::new(), pool, &gang).is_none()
-                && (entry.class.preemptible == Preemptible::Yes || state.pools.spec(pool).is_some_and(is_guaranteed));
+                && could_ever_admit(&state.pools, pool, &gang, entry.class.preemptible);
             let waits = !self.placed.contains(&entry.uid) && self.claims.of(entry.uid).is_none();
             Some((state.workload(&entry.key).filter(|_| could_start && waits)?, gang))
         })

@@ -11,12 +11,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::ids::ClusterName;
 use protocol::pool::{Amounts, Resource};
+use protocol::workload::Preemptible;
 
 use super::PlanContext;
 use super::request::ClassId;
 use super::room::{Rooms, View};
 use crate::level::Level;
 use crate::placement::clusters::{TargetCluster, TargetClusters};
+use crate::quota::admission::{below_all_limits, could_ever_admit};
 use crate::quota::division::divided_resources;
 use crate::quota::ledger::{PoolAmounts, backing_off, demands, held_in};
 use crate::state::QueueKey;
@@ -66,7 +68,7 @@ pub(crate) fn fleet_usage(
 }
 
 impl FleetUsage {
-    /// Removes the demand of gangs that no usable cluster could hold.
+    /// Removes the demand of gangs that no usable cluster could hold, or that their pools could never admit.
     fn remove_unplaceable(
         &mut self,
         context: PlanContext<'_>,
@@ -76,8 +78,11 @@ impl FleetUsage {
         let PlanContext { state, now } = context;
         let mut removed = PoolAmounts::new();
         for (pool, classes) in state.indices.equivalence_classes.by_pool() {
+            let unlimited = below_all_limits(&state.pools, pool);
             for (position, class) in &classes.heads {
-                if rooms.of((class, *position), targets, View::Healthy, 0).may_hold(class) {
+                let is_admissible = (class.preemptible == Preemptible::Yes && class.total.fits_in(&unlimited))
+                    || could_ever_admit(&state.pools, pool, &needs(&class.gang), class.preemptible);
+                if is_admissible && rooms.of((class, *position), targets, View::Healthy, 0).may_hold(class) {
                     continue;
                 }
                 self.unplaceable.insert(ClassId::of(class));

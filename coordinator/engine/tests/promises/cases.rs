@@ -263,3 +263,17 @@ fn reserved_model_is_reclaimed_beyond_the_share_of_all_gpus() {
         world.assert_running("owner", 1);
     }
 }
+
+#[test]
+fn inadmissible_job_shrinks_no_entitlement() {
+    for job in ["w=3x8", "w=2x8 firm"] {
+        let mut world = reserved_for_a(4, Lags::default());
+        world.pool("a", "gpu=0/16");
+        world.submit_many("borrower", 4, "pool=b w=1x8");
+        world.run(1_000);
+        world.submit("hopeless", &format!("pool=a {job}"));
+        world.submit("gang", "pool=c w=2x8");
+        world.run(OWED_MS);
+        world.assert_running("gang", 1);
+    }
+}

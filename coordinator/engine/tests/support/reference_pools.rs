@@ -227,7 +227,8 @@ pub fn entitlements(
     now: UnixMs,
     is_placeable: impl Fn(&Workload) -> bool,
 ) -> BTreeMap<PoolName, ResourceSums> {
-    let counts = |workload: &Workload| is_ready(workload, now) && is_placeable(workload);
+    let counts =
+        |workload: &Workload| is_ready(workload, now) && is_admissible(state, workload) && is_placeable(workload);
     let mut demands = demands(state, usable, counts);
     for (pool, demand) in &mut demands {
         let named: BTreeSet<String> =
@@ -247,6 +248,20 @@ pub fn entitlements(
         }
     }
     division(state, fleet, &demands, fleet)
+}
+
+fn is_admissible(state: &State, workload: &Workload) -> bool {
+    let specs = specs(state);
+    let gang = requests(workload);
+    let limits = |pool: &PoolName| {
+        gang.iter().any(|(name, amount)| quota(&specs[pool], name).limit.is_some_and(|limit| *amount > limit))
+    };
+    let reserves = |name: &str| quota(&specs[&workload.pool], name).reservation;
+    let main = if gang.contains_key("gpu") { "gpu" } else { "cpu" };
+    let is_guaranteed = gang.keys().any(|name| name.starts_with(main) && reserves(name) > 0)
+        && gang.iter().all(|(name, amount)| reserves(name) == 0 || *amount <= reserves(name));
+    !with_ancestors(&specs, &workload.pool).iter().any(limits)
+        && (workload.spec.preemptible == Preemptible::Yes || is_guaranteed)
 }
 
 pub fn sums_of(amounts: &Amounts) -> ResourceSums {

@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 
 use protocol::ids::{PoolName, Uid};
-use protocol::pool::{Amounts, Resource, WithinPool};
+use protocol::pool::{Amounts, WithinPool};
 use protocol::workload::Preemptible;
 
 use super::claims::Claims;
 use super::preemptions::{Handovers, protected_until};
-use super::quotas::{is_gpu, spec};
+use super::quotas::{is_guaranteed, spec};
 use super::snapshot::{Job, Snapshot, Tenant};
 use super::witness::{Question, Right};
 use super::{MAX_JOBS, Promise, SLACK_MS, Trial, Violation};
@@ -119,8 +119,5 @@ fn fits_reservation(snapshot: &Snapshot, job: &Job) -> bool {
             total.add_all(holds);
         }
     }
-    let reserved = |resource: &Resource| spec(snapshot.state, job.pool()).quota(resource).reservation;
-    let is_main = |resource: &Resource| if job.uses_gpus() { is_gpu(resource) } else { *resource == Resource::Cpu };
-    job.demand().iter().any(|(resource, _)| is_main(resource) && reserved(resource) > 0)
-        && total.iter().all(|(resource, amount)| reserved(resource) == 0 || amount <= reserved(resource))
+    is_guaranteed(snapshot.state, job, &total)
 }

@@ -6,9 +6,10 @@ use engine::State;
 use engine::quota::division::PoolClaim;
 use protocol::ids::PoolName;
 use protocol::pool::{Amounts, Lending, PoolSpec, Resource};
+use protocol::workload::Preemptible;
 
 use super::super::reference_division::{reference_divide, reserve_models};
-use super::snapshot::Snapshot;
+use super::snapshot::{Job, Snapshot};
 
 /// Amounts by pool. Those of a pool include the pools below it.
 #[derive(Debug, Clone, Default)]
@@ -73,9 +74,23 @@ pub fn is_gpu(resource: &Resource) -> bool {
     matches!(resource, Resource::Gpu | Resource::Model(_))
 }
 
+/// Returns whether a pool's reservation allows a non-preemptible job, if all such jobs hold `total`.
+pub fn is_guaranteed(state: &State, job: &Job, total: &Amounts) -> bool {
+    let reserved = |resource: &Resource| spec(state, job.pool()).quota(resource).reservation;
+    let is_main = |resource: &Resource| if job.uses_gpus() { is_gpu(resource) } else { *resource == Resource::Cpu };
+    job.demand().iter().any(|(resource, _)| is_main(resource) && reserved(resource) > 0)
+        && total.iter().all(|(resource, amount)| reserved(resource) == 0 || amount <= reserved(resource))
+}
+
+fn is_admissible(state: &State, job: &Job) -> bool {
+    is_within_limits(state, job.pool(), &ByPool::default(), &job.demand())
+        && (job.workload.spec.preemptible == Preemptible::Yes || is_guaranteed(state, job, &job.demand()))
+}
+
 fn demands(snapshot: &Snapshot) -> ByPool {
     let mut demands = snapshot.held.clone();
-    snapshot.waiting.iter().for_each(|job| demands.add(snapshot.state, job.pool(), &job.demand()));
+    let waiting = || snapshot.waiting.iter().filter(|job| is_admissible(snapshot.state, job));
+    waiting().for_each(|job| demands.add(snapshot.state, job.pool(), &job.demand()));
     for demand in demands.0.values_mut() {
         for (model, total) in snapshot.fleet.total.iter().filter(|(resource, _)| matches!(resource, Resource::Model(_)))
         {
@@ -84,7 +99,7 @@ fn demands(snapshot: &Snapshot) -> ByPool {
             demand.take(&Resource::Gpu, excess);
         }
     }
-    for job in snapshot.waiting.iter().filter(|job| job.gang[0].skus.len() != 1) {
+    for job in waiting().filter(|job| job.gang[0].skus.len() != 1) {
         let accepted = &job.gang[0].skus;
         let is_accepted =
             |model: &&Resource| matches!(model, Resource::Model(sku) if accepted.is_empty() || accepted.contains(sku));

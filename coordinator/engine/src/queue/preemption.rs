@@ -104,8 +104,12 @@ impl<'a> SchedulingPass<'a> {
         };
         let overrides = is_ripe && self.reservations.deny_any(&request.access);
         let backfills = self.has_backfills(request) && self.is_owed(request);
-        let scope =
-            Scope { backfills, own_pool: is_ripe, other_pools: is_ripe && !self.context.state.pools.is_unconfigured() };
+        let scope = Scope {
+            backfills,
+            spares_entitled: false,
+            own_pool: is_ripe,
+            other_pools: is_ripe && !self.context.state.pools.is_unconfigured(),
+        };
         // A gang beyond the entitlement first tries to replace work of its own pool.
         let replacing = (!is_within && scope.other_pools).then_some(Scope { other_pools: false, ..scope });
         let mut searches = vec![];
@@ -127,6 +131,21 @@ impl<'a> SchedulingPass<'a> {
             let mut found = self.cheapest_victims(request, &clusters, scope, access, false);
             if scope.is_some() && matches!(found, Err(Failure::Quota)) && self.survey_fleet() {
                 found = self.cheapest_victims(request, &clusters, scope, access, false);
+            }
+            // An entitled backfill would reclaim its capacity from a borrower, so the borrower had better go at once.
+            let is_entitled =
+                |pick: &Pick<'_>| pick.workload.pool != request.class.pool && !self.ledger.borrows(&pick.workload.pool);
+            if let Some(scope) = scope.filter(|scope| scope.backfills && scope.other_pools)
+                && found.as_ref().is_ok_and(|set| set.victims.iter().any(is_entitled))
+            {
+                let sparing = self.cheapest_victims(
+                    request,
+                    &clusters,
+                    Some(Scope { spares_entitled: true, ..scope }),
+                    access,
+                    false,
+                );
+                found = sparing.ok().filter(|set| set.protected_until().is_none()).map_or(found, Ok);
             }
             best = best.into_iter().chain(found.ok()).min_by_key(VictimSet::protected_until);
             if best.as_ref().is_some_and(|set| set.protected_until().is_none()) {

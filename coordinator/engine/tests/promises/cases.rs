@@ -277,3 +277,19 @@ fn inadmissible_job_shrinks_no_entitlement() {
         world.assert_running("gang", 1);
     }
 }
+
+#[test]
+fn borrowers_go_before_an_entitled_backfill() {
+    let mut world = reserved_for_a(3, Lags::default());
+    world.pool("a", "gpu=16");
+    world.pool("b", "gpu=8");
+    world.submit_many("borrower", 2, "pool=c w=1x8");
+    world.run(1_000);
+    world.submit("gang", "pool=a w=2x8");
+    world.run(500);
+    world.submit("entitled", "pool=b w=1x8");
+    world.run(2 * OWED_MS);
+    world.assert_running("gang", 1);
+    world.assert_running("entitled", 1);
+    assert_eq!(world.victims, 2);
+}

@@ -258,6 +258,12 @@ impl<'a> Candidates<'a> {
         self.pool_indices.get(pool).map(|index| &self.pools[*index])
     }
 
+    /// Returns true if a candidate belongs to another pool than this one, and that borrows nothing.
+    pub(super) fn is_entitled_elsewhere(&self, index: usize, pool: &PoolName) -> bool {
+        let own = &self.pools[self.all[index].pool];
+        own.name != pool && !own.borrows
+    }
+
     pub(in crate::queue) fn have_bypassed(&self, gang: Uid) -> bool {
         self.backfills.contains_key(&gang)
     }

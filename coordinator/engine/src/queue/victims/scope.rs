@@ -13,6 +13,8 @@ use crate::state::usage::holds;
 pub(in crate::queue) struct Scope {
     /// Workloads that have bypassed the gang.
     pub(in crate::queue) backfills: bool,
+    /// True if that excludes those of other pools within their entitlements.
+    pub(in crate::queue) spares_entitled: bool,
     /// Workloads of its pool that rank lower.
     pub(in crate::queue) own_pool: bool,
     /// Workloads of other pools that hold what it is entitled to.
@@ -84,7 +86,9 @@ impl Offers {
         }
         let backfills = candidates.backfills.get(&rights.by.uid).filter(|_| scope.backfills);
         for index in backfills.into_iter().flatten().filter(|index| !candidates.all[**index].is_taken) {
-            all[*index] = Some(Right::Conditional);
+            if !(scope.spares_entitled && candidates.is_entitled_elsewhere(*index, &rights.by.pool)) {
+                all[*index] = Some(Right::Conditional);
+            }
         }
         let with = |is_conditional: bool| {
             let is_wanted = move |right: Right| (right == Right::Conditional) == is_conditional;

@@ -1,7 +1,10 @@
 //! The entitlements of pools: worked examples from the design, and a comparison with a reference
 //! model that shares no code with the engine.
 
+use crate::support::one_cluster::OneCluster;
 use crate::support::reference_division::reference_divide;
+use crate::support::script;
+use engine::commands::Command;
 use engine::quota::division::{PoolClaim, divide};
 use proptest::prelude::*;
 use protocol::pool::{Lending, Quota};
@@ -124,4 +127,14 @@ fn reference_model_matches_design_examples() {
     let model = |demands: [u64; 3]| reference_divide(100, &demands.map(|d| claim(20, None, 1, d)), 1);
     assert_eq!(model([10, 80, 80]), [10, 45, 45]);
     assert_eq!(model([50, 80, 80]), [34, 33, 33]);
+}
+
+#[test]
+fn reserved_gpus_come_with_their_part_of_the_cpu() {
+    let mut cluster = OneCluster::new(4, 8, &[("owner", "gpu=24"), ("borrower", ""), ("etl", "cpu=8")], 0);
+    cluster.apply(Command::RaiseLevel { to: engine::Level::LATEST }).unwrap();
+    for (name, nodes, preemptions) in [("borrower", 4, 0), ("owner", 3, 1)] {
+        cluster.submit(name, (nodes, 8), |spec| spec.pool = Some(script::pool(name).into()));
+        assert_eq!(cluster.plan().preemptions.len(), preemptions);
+    }
 }

@@ -4,7 +4,8 @@
 //! 1. A pool's demand is what its workloads hold and request, at most its limit. The demand of an
 //!    inner pool is that of all pools below it.
 //! 2. Each pool gets its reservation: all of it if lending is STATIC, else as much as it demands.
-//!    The reserved GPUs of single models also count as a reservation of `gpu`.
+//!    The reserved GPUs of single models also count as a reservation of `gpu`, and reserved GPUs
+//!    come with their part of the cpu and memory that nobody has reserved.
 //! 3. A pool with a credit grant (`queue::credit_grants`) gets what it demands up to the grant, at
 //!    least what it would have if no pool had one. It takes no part in step 4 until the others have
 //!    what they demand.
@@ -198,8 +199,8 @@ struct PoolTree<'a> {
     /// Pools with a credit grant, and the promised entitlement.
     grants: Vec<(usize, &'a Amounts)>,
     unit: fn(&Resource) -> u64,
-    /// Whether reservations of GPU models count towards that of `gpu`.
-    counts_models: bool,
+    /// Whether reservations of GPUs count in the division of other resources.
+    links_resources: bool,
 }
 
 /// Returns the index of a pool among these, which are sorted by name.
@@ -211,8 +212,15 @@ fn index_of(pools: &[(&PoolName, &PoolSpec)], pool: &PoolName) -> Option<usize> 
 struct Claims {
     demand: Vec<u64>,
     granted: Vec<u64>,
-    /// The amount that is reserved as single GPU models.
-    by_model: Vec<u64>,
+    /// The GPUs that its reservations get, those of single models included.
+    gpus: Vec<u64>,
+}
+
+/// An amount that siblings divide, and the GPUs that go with it.
+#[derive(Clone, Copy)]
+struct Whole {
+    amount: u64,
+    gpus: u64,
 }
 
 impl<'a> PoolTree<'a> {
@@ -229,11 +237,11 @@ impl<'a> PoolTree<'a> {
             }
         }
         let grants = grants.iter().filter_map(|(pool, grant)| Some((index_of(&pools, pool)?, &grant.to))).collect();
-        Self { pools, roots, children, grants, unit: allocation_unit, counts_models: false }
+        Self { pools, roots, children, grants, unit: allocation_unit, links_resources: false }
     }
 
     fn in_state(state: &'a State) -> Self {
-        Self { counts_models: state.level >= Level(7), ..Self::of(&state.pools) }
+        Self { links_resources: state.level >= Level(7), ..Self::of(&state.pools) }
     }
 
     fn divide_all(&self, fleet: &Amounts, demands: &BTreeMap<PoolName, Amounts>) -> Entitlements {
@@ -253,25 +261,26 @@ impl<'a> PoolTree<'a> {
     ) -> Entitlements {
         let leaves: Vec<Option<&Amounts>> = self.pools.iter().map(|(name, _)| demands.get(*name)).collect();
         let mut entitled = vec![Amounts::default(); self.pools.len()];
+        let gpus = if self.links_resources { self.reserved_gpus(fleet, &leaves) } else { vec![0; self.pools.len()] };
         for resource in resources {
             let zeros = vec![0; self.pools.len()];
-            let mut claims = Claims { demand: zeros.clone(), granted: zeros.clone(), by_model: zeros };
+            let mut claims = Claims { demand: zeros.clone(), granted: zeros, gpus: gpus.clone() };
             self.add_demand(&self.roots, resource, &leaves, &mut claims.demand);
-            if self.counts_models && *resource == Resource::Gpu {
-                claims.by_model = self.reserved_models(fleet, &leaves, &claims.demand);
-            }
+            let whole = Whole { amount: fleet.of(resource), gpus: fleet.of(&Resource::Gpu) };
             let mut parts = vec![0; self.pools.len()];
-            self.entitle(&self.roots, fleet.of(resource), resource, &claims, &mut parts);
+            self.entitle(&self.roots, whole, resource, &claims, &mut parts);
             if self.add_grants(&self.roots, resource, &parts, &mut claims).is_some() {
-                self.entitle(&self.roots, fleet.of(resource), resource, &claims, &mut parts);
+                self.entitle(&self.roots, whole, resource, &claims, &mut parts);
             }
             entitled.iter_mut().zip(parts).for_each(|(sum, part)| sum.add(resource.clone(), part));
         }
         self.pools.iter().map(|(name, _)| (*name).clone()).zip(entitled).collect()
     }
 
-    /// Returns the GPUs that each pool's reservations of single models get, given the pools' demand for all GPUs.
-    fn reserved_models(&self, fleet: &Amounts, leaves: &[Option<&Amounts>], gpu_demand: &[u64]) -> Vec<u64> {
+    /// Returns the GPUs that each pool's reservations get: that of `gpu`, or those of single models together.
+    fn reserved_gpus(&self, fleet: &Amounts, leaves: &[Option<&Amounts>]) -> Vec<u64> {
+        let mut gpu_demand = vec![0; self.pools.len()];
+        self.add_demand(&self.roots, &Resource::Gpu, leaves, &mut gpu_demand);
         let mut demands = BTreeMap::new();
         let of_pool = |(pool, (_, spec)): (usize, &(&PoolName, &'a PoolSpec))| {
             let mut used = 0u64;
@@ -289,8 +298,9 @@ impl<'a> PoolTree<'a> {
                     kept_free += reserved.saturating_sub(demand[pool]);
                 }
             }
+            let any = PoolClaim { quota: spec.quota(&Resource::Gpu), demand: gpu_demand[pool], granted: 0 };
             // A workload that accepts several models demands each of them.
-            (used.min(gpu_demand[pool]) + kept_free).min(spec.quota(&Resource::Gpu).cap())
+            (used.min(any.demand) + kept_free).min(any.quota.cap()).max(reserved(&any))
         };
         self.pools.iter().enumerate().map(of_pool).collect()
     }
@@ -336,18 +346,35 @@ impl<'a> PoolTree<'a> {
     }
 
     /// Divides an amount among these pools, and the part of each among the pools below it.
-    fn entitle(&self, pools: &[usize], amount: u64, resource: &Resource, claims: &Claims, parts: &mut [u64]) {
-        let claim = |&pool: &usize| {
-            let quota = self.pools[pool].1.quota(resource);
-            let own = PoolClaim { quota, demand: claims.demand[pool], granted: claims.granted[pool] };
-            let reservation = reserved(&own).max(claims.by_model[pool]);
-            PoolClaim { quota: Quota { reservation, lending: Lending::Static, ..quota }, ..own }
+    fn entitle(&self, pools: &[usize], whole: Whole, resource: &Resource, claims: &Claims, parts: &mut [u64]) {
+        let claim = |&pool: &usize| PoolClaim {
+            quota: self.pools[pool].1.quota(resource),
+            demand: claims.demand[pool],
+            granted: claims.granted[pool],
         };
-        let of_pools: Vec<PoolClaim> = pools.iter().map(claim).collect();
-        for (&pool, part) in pools.iter().zip(divide(amount, &of_pools, (self.unit)(resource))) {
+        let mut of_pools: Vec<PoolClaim> = pools.iter().map(claim).collect();
+        let unreserved = of_pools.iter().map(reserved).fold(whole.amount, u64::saturating_sub);
+        let all_gpus = pools.iter().map(|pool| u128::from(claims.gpus[*pool])).sum::<u128>().max(whole.gpus.into());
+        for (claim, gpus) in of_pools.iter_mut().zip(pools.iter().map(|pool| claims.gpus[*pool])) {
+            let implied = match resource {
+                Resource::Gpu => gpus,
+                Resource::Cpu | Resource::Memory if gpus > 0 && whole.gpus > 0 => {
+                    narrow(u128::from(unreserved) * u128::from(gpus) / all_gpus).min(claim.demand)
+                }
+                _ => 0,
+            };
+            claim.quota = Quota { reservation: reserved(claim).max(implied), lending: Lending::Static, ..claim.quota };
+        }
+        for (&pool, part) in pools.iter().zip(divide(whole.amount, &of_pools, (self.unit)(resource))) {
             parts[pool] = part;
             if !self.children[pool].is_empty() {
-                self.entitle(&self.children[pool], part, resource, claims, parts);
+                self.entitle(
+                    &self.children[pool],
+                    Whole { amount: part, gpus: claims.gpus[pool].min(whole.gpus) },
+                    resource,
+                    claims,
+                    parts,
+                );
             }
         }
     }

@@ -130,11 +130,13 @@ fn reference_model_matches_design_examples() {
 }
 
 #[test]
-fn reserved_gpus_come_with_their_part_of_the_cpu() {
-    let mut cluster = OneCluster::new(4, 8, &[("owner", "gpu=24"), ("borrower", ""), ("etl", "cpu=8")], 0);
-    cluster.apply(Command::RaiseLevel { to: engine::Level::LATEST }).unwrap();
-    for (name, nodes, preemptions) in [("borrower", 4, 0), ("owner", 3, 1)] {
-        cluster.submit(name, (nodes, 8), |spec| spec.pool = Some(script::pool(name).into()));
-        assert_eq!(cluster.plan().preemptions.len(), preemptions);
+fn gpu_reservation_holds_whatever_others_name() {
+    for other in ["cpu=8", "gpu/H100=0/8"] {
+        let mut cluster = OneCluster::new(4, 8, &[("owner", "gpu=24"), ("borrower", ""), ("other", other)], 0);
+        cluster.apply(Command::RaiseLevel { to: engine::Level::LATEST }).unwrap();
+        for (name, nodes, preemptions) in [("borrower", 4, 0), ("owner", 3, 1)] {
+            cluster.submit(name, (nodes, 8), |spec| spec.pool = Some(script::pool(name).into()));
+            assert_eq!(cluster.plan().preemptions.len(), preemptions, "{other}");
+        }
     }
 }

@@ -5,7 +5,7 @@
 //!    inner pool is that of all pools below it.
 //! 2. Each pool gets its reservation: all of it if lending is STATIC, else as much as it demands.
 //!    The reserved GPUs of single models also count as a reservation of `gpu`, and reserved GPUs
-//!    come with their part of the cpu and memory that nobody has reserved.
+//!    come with their part of the models, cpu and memory that nobody has reserved.
 //! 3. A pool with a credit grant (`queue::credit_grants`) gets what it demands up to the grant, at
 //!    least what it would have if no pool had one. It takes no part in step 4 until the others have
 //!    what they demand.
@@ -355,13 +355,17 @@ impl<'a> PoolTree<'a> {
         let mut of_pools: Vec<PoolClaim> = pools.iter().map(claim).collect();
         let unreserved = of_pools.iter().map(reserved).fold(whole.amount, u64::saturating_sub);
         let all_gpus = pools.iter().map(|pool| u128::from(claims.gpus[*pool])).sum::<u128>().max(whole.gpus.into());
-        for (claim, gpus) in of_pools.iter_mut().zip(pools.iter().map(|pool| claims.gpus[*pool])) {
+        let part_of = |gpus: u64| narrow(u128::from(unreserved) * u128::from(gpus.min(whole.gpus)) / all_gpus.max(1));
+        for (claim, &pool) in of_pools.iter_mut().zip(pools) {
+            let gpus = claims.gpus[pool];
             let implied = match resource {
                 Resource::Gpu => gpus,
-                Resource::Cpu | Resource::Memory if gpus > 0 && whole.gpus > 0 => {
-                    narrow(u128::from(unreserved) * u128::from(gpus) / all_gpus).min(claim.demand)
+                Resource::Model(_) => {
+                    let of_any_model = gpus.min(self.pools[pool].1.quota(&Resource::Gpu).reservation);
+                    let unit = (self.unit)(resource);
+                    (part_of(of_any_model) / unit * unit).min(claim.demand)
                 }
-                _ => 0,
+                Resource::Cpu | Resource::Memory => part_of(gpus).min(claim.demand),
             };
             claim.quota = Quota { reservation: reserved(claim).max(implied), lending: Lending::Static, ..claim.quota };
         }

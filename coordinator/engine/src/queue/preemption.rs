@@ -55,13 +55,14 @@ impl<'a> SchedulingPass<'a> {
         }
         let is_worthwhile = self.has_backfills_under_review(request) || self.may_get_claim(queued, is_within);
         if is_worthwhile && self.has_search(request.entry) {
-            self.review.victim_work += 10;
             // Nothing is preempted for a gang that can start in the next round.
-            if self.may_fit_now(queued, false) && self.find_place(request, request.admission.borrowing()).is_ok() {
+            if self.can_borrow(queued, request) {
+                self.pools[queued.pool].can_borrow = true;
                 self.pools[queued.pool].wants_more = true;
                 return Next::OtherClass;
             }
             let work = self.review.victim_work;
+            self.review.victim_work += 10;
             let found = self.find_room(queued, request, is_within, is_ripe);
             if let Some(set) = found.as_ref().filter(|set| set.protected_until().is_none()) {
                 self.pools[queued.pool].preempts |= !set.victims.is_empty();
@@ -69,7 +70,7 @@ impl<'a> SchedulingPass<'a> {
                 self.review.reward(self.review.victim_work - work);
                 return Next::SameClass;
             }
-            self.review.sweep.searched.insert(uid);
+            self.review.progress.searched.insert(uid);
             self.earmark(request.workload, found);
         }
         let Some(until) = self.earmarks.all.get(&uid).map(|earmark| earmark.until) else {
@@ -86,6 +87,17 @@ impl<'a> SchedulingPass<'a> {
         with_next.add_all(&request.needs);
         let is_owed = !is_within || self.ledger.is_entitled_to(&request.class.pool, &with_next, &NOTHING);
         if is_owed { Next::SameClass } else { Next::OtherClass }
+    }
+
+    fn can_borrow(&mut self, queued: Queued<'a>, request: &PlacementRequest<'a>) -> bool {
+        let admission = request.admission.borrowing();
+        let needs_no_search = request.is_plain() && request.shares_searches() && admission.may_backfill();
+        self.may_fit_now(queued, false)
+            && match self.allowed_models(request, admission) {
+                Ok(allowed) if needs_no_search && allowed.denied.is_empty() => self.may_fit_now(queued, true),
+                Ok(_) => self.find_place(request, admission).is_ok(),
+                Err(_) => false,
+            }
     }
 
     /// Searches in ever wider scopes, until one has victims that can be preempted now.

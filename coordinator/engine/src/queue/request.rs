@@ -49,6 +49,12 @@ impl PlacementRequest<'_> {
         self.avoids.is_empty() && self.is_typical && !selects_pods
     }
 
+    /// Returns true if the bounds of `room` are exact for its gang.
+    pub(super) fn is_plain(&self) -> bool {
+        matches!(&self.gang[..], [group] if group.constraints.is_none())
+            && self.workload.spec.placement.max_cost_per_hour.is_none()
+    }
+
     /// Returns true if nothing but capacity keeps it from a cluster.
     pub(super) fn permits(&self, target: &TargetCluster<'_>) -> bool {
         self.companion.as_ref().is_none_or(|(_, cluster)| *cluster == target.cluster.info.name)

@@ -2,7 +2,8 @@
 //!
 //! On a small fleet every plan makes all of them. On a large one that would delay the workloads that simply fit. So a
 //! plan reviews a window of clusters, stops when its budget is spent, and the plans right after it search nothing.
-//! The window moves on once every blocked gang has had its search there. So a search may be postponed, but not for ever.
+//! The windows take turns, and in each the searches go on where they were interrupted. So a search may be postponed,
+//! but not for ever.
 //!
 //! Work is counted, not timed, to keep plans deterministic. A unit is about a microsecond.
 
@@ -16,7 +17,7 @@ use super::PlanContext;
 use super::earliest_start::ExpectedEnds;
 use super::survey::Survey;
 use crate::placement::clusters::{TargetCluster, TargetClusters};
-use crate::state::planner_memory::Sweep;
+use crate::state::planner_memory::{SearchProgress, Sweep};
 use crate::state::{QueueEntry, State};
 
 /// The most nodes and attempts in a window of several clusters.
@@ -42,6 +43,7 @@ const SWEEP_MS: usize = 800;
 /// The searches of one plan.
 pub(super) struct Review<'a> {
     pub(super) sweep: Sweep,
+    pub(super) progress: SearchProgress,
     /// The indices of the clusters under review. Empty during a pause.
     pub(super) window: Range<usize>,
     clusters: usize,
@@ -56,8 +58,8 @@ pub(super) struct Review<'a> {
     pub(super) victim_work: usize,
     reservation_work: usize,
     survey_work: usize,
-    /// Whether a gang is left that has to have its search before the window moves.
-    holds_window: bool,
+    /// Whether a gang is left that has to have its search before the others get another.
+    is_interrupted: bool,
     postpones_search: bool,
     postpones_reservation: bool,
 }
@@ -85,8 +87,13 @@ impl<'a> Review<'a> {
             covered += more;
             window.end += 1;
         }
+        let progress = sweep.unfinished.get(&window.start).cloned().unwrap_or_default();
+        // Windows shift as clusters grow, shrink and leave.
+        sweep.unfinished =
+            sweep.unfinished.into_iter().filter(|(start, _)| !window.contains(start) && *start < sizes.len()).collect();
         Self {
             sweep,
+            progress,
             window,
             clusters: sizes.len(),
             victim_budget: VICTIM_BUDGET.max(covered * SURVEY_COST),
@@ -97,7 +104,7 @@ impl<'a> Review<'a> {
             victim_work: 0,
             reservation_work: 0,
             survey_work: 0,
-            holds_window: false,
+            is_interrupted: false,
             postpones_search: false,
             postpones_reservation: false,
         }
@@ -107,6 +114,7 @@ impl<'a> Review<'a> {
     pub(super) fn cover_all(&mut self) {
         self.window = 0..self.clusters;
         self.sweep = Sweep::default();
+        self.progress = SearchProgress::default();
     }
 
     pub(super) fn covers(&self, cluster: usize) -> bool {
@@ -124,7 +132,7 @@ impl<'a> Review<'a> {
 
     /// Returns false if no further gang can get a search, or change what the next plan does.
     pub(super) fn is_open(&self) -> bool {
-        !self.window.is_empty() && !self.holds_window
+        !self.window.is_empty() && !self.is_interrupted
     }
 
     pub(super) fn has_budget(&self) -> bool {
@@ -139,13 +147,13 @@ impl<'a> Review<'a> {
 
     /// Returns whether a gang has its search for victims in this plan.
     pub(super) fn may_search(&mut self, gang: &QueueEntry) -> bool {
-        if self.window.is_empty() || self.sweep.searched.contains(&gang.uid) {
+        if self.window.is_empty() || self.progress.searched.contains(&gang.uid) {
             return false;
         }
         if !self.has_budget() {
             self.postpones_search = true;
-            // A stream of new gangs must not keep the window from moving.
-            self.holds_window |= self.sweep.began_at.is_none_or(|began_at| gang.since <= began_at);
+            // A stream of new gangs must not keep the others from their next search.
+            self.is_interrupted |= self.progress.began_at.is_none_or(|began_at| gang.since <= began_at);
         }
         self.has_budget()
     }
@@ -180,19 +188,18 @@ impl<'a> Review<'a> {
         if !self.postpones_reservation {
             sweep.reserved.remove(&self.window.start);
         }
-        if self.holds_window {
-            sweep.began_at.get_or_insert(now);
-        } else {
-            sweep.window = self.window.end % self.clusters;
-            sweep.began_at = None;
-            sweep.searched.clear();
+        if self.is_interrupted {
+            self.progress.began_at.get_or_insert(now);
+            sweep.unfinished.insert(self.window.start, std::mem::take(&mut self.progress));
         }
+        sweep.window = self.window.end % self.clusters;
         let work = self.survey_work + self.victim_work + self.reservation_work;
         // Unfinished searches go on at once. Otherwise the pauses of all windows add up to at most `SWEEP_MS`.
-        let longest_ms = if self.holds_window { 0 } else { SWEEP_MS * self.window.len() / self.clusters };
+        let longest_ms = if sweep.unfinished.is_empty() { SWEEP_MS * self.window.len() / self.clusters } else { 0 };
         let next = UnixMs(now.0.saturating_add((work / WORK_PER_PAUSED_MS).min(longest_ms) as u64));
         sweep.pauses_until = (work >= LIGHT_WORK).then_some(next);
-        let goes_on = sweep.window > 0 || self.postpones_search || self.postpones_reservation;
+        let goes_on =
+            sweep.window > 0 || !sweep.unfinished.is_empty() || self.postpones_search || self.postpones_reservation;
         (goes_on && has_blocked).then_some(next)
     }
 }

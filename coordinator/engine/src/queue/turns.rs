@@ -15,7 +15,7 @@ use crate::lifecycle::Phase;
 use crate::quota::admission::AdmissionRequest;
 use crate::quota::ledger::NOTHING;
 use crate::state::planner_memory::PlannerMemory;
-use crate::state::reasons::WaitCause;
+use crate::state::reasons::{Shortfall, WaitCause};
 use crate::state::usage::{holds, needs};
 use crate::state::{EquivalenceClass, QueueEntry, QueueKey, Tenant};
 
@@ -37,6 +37,10 @@ pub(super) struct PoolProgress<'a> {
     pub(super) wants_more: bool,
     /// The needs of its gangs that have earmarks.
     pub(super) earmarked: Amounts,
+    /// The fewest GPUs that its entitlement did not hold beside the gangs ahead.
+    excessive_gpus: u64,
+    /// Whether one of its gangs needs no victims, because it can borrow in the second round.
+    pub(super) can_borrow: bool,
     /// The fewest GPUs that it was not allowed to borrow.
     denied_gpus: u64,
     /// Whether this plan preempts for it. Then it borrows nothing, or the preemption would be refused.
@@ -60,6 +64,8 @@ impl<'a> PoolProgress<'a> {
             gpus: None,
             wants_more: false,
             earmarked: Amounts::default(),
+            excessive_gpus: u64::MAX,
+            can_borrow: false,
             denied_gpus: u64::MAX,
             preempts: false,
         });
@@ -165,6 +171,14 @@ impl<'a> SchedulingPass<'a> {
         let may_fit = self.may_fit_now(queued, !is_within && self.rooms.last_free(class).is_none());
         let pool = &mut self.pools[queued.pool];
         pool.wants_more |= may_fit && !is_within;
+        // Whenever a GPU is free, thousands of gangs may fit on it.
+        let only_borrows = may_fit
+            && pool.has_first
+            && class.total.gpu_milli >= pool.excessive_gpus
+            && class.preemptible == Preemptible::Yes;
+        if only_borrows && (pool.can_borrow || !self.review.is_open()) && self.focus.is_none() {
+            return Next::OtherClass;
+        }
         let may_be_first = !pool.has_first && class.total.gpu_milli <= entitled;
         let may_reclaim = is_within || pool.gives_way;
         let starts_delay = may_reclaim && !pool.is_blocked;
@@ -188,7 +202,13 @@ impl<'a> SchedulingPass<'a> {
                 match pass.place(request, AdmissionRequest { borrows, ..request.admission }) {
                     Ok(()) => return Next::SameClass,
                     Err(Miss::Room { other_models: false }) => pass.mark_contended(queued),
-                    Err(_) => pass.pools[queued.pool].wants_more = true,
+                    Err(miss) => {
+                        let pool = &mut pass.pools[queued.pool];
+                        pool.wants_more = true;
+                        if let Miss::Quota(Shortfall { resource: Resource::Gpu, kept: 1.., needs, .. }) = miss {
+                            pool.excessive_gpus = pool.excessive_gpus.min(needs);
+                        }
+                    }
                 }
                 pass.may_fit_now(queued, true);
             }
@@ -203,13 +223,10 @@ impl<'a> SchedulingPass<'a> {
         let is_blocked = is_within || self.pools[queued.pool].gives_way || self.has_backfills(request);
         self.pools[queued.pool].is_blocked |= is_blocked;
         let next = if is_blocked { self.make_room(queued, request, is_within) } else { Next::OtherClass };
-        // For a plain gang the bound of `is_placeable` is exact.
-        let is_plain = matches!(&request.gang[..], [group] if group.constraints.is_none())
-            && request.workload.spec.placement.max_cost_per_hour.is_none();
         let is_first = !self.pools[queued.pool].has_first
             && self.claims.of(request.workload.uid).is_none()
             && self.ledger.fits_empty_pool(pool, &request.needs)
-            && (is_plain || self.could_ever_fit(request));
+            && (request.is_plain() || self.could_ever_fit(request));
         if is_first {
             self.pools[queued.pool].has_first = true;
             self.reserve(queued, request, is_blocked);

@@ -77,12 +77,19 @@ pub(crate) struct Sweep {
     pub(crate) pauses_until: Option<UnixMs>,
     /// The index of the first cluster that is being searched.
     pub(crate) window: usize,
-    /// When the searches there began, unless the next plan begins them.
+    /// The searches that the budget has interrupted, by window.
+    pub(crate) unfinished: OrdMap<usize, SearchProgress>,
+    /// The gangs whose reservations have had their turn, by window.
+    pub(crate) reserved: OrdMap<usize, OrdSet<Uid>>,
+}
+
+/// The searches for victims in one window of clusters.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct SearchProgress {
+    /// When they began, unless that is in this plan.
     pub(crate) began_at: Option<UnixMs>,
     /// The gangs for which they have found no victims.
     pub(crate) searched: OrdSet<Uid>,
-    /// The gangs whose reservations have had their turn, by window.
-    pub(crate) reserved: OrdMap<usize, OrdSet<Uid>>,
 }
 
 /// A placement that is kept for a gang while its capacity is being freed.

@@ -63,6 +63,15 @@ pub fn check_step(before: &State, command: &Command, applied: &Applied, after: &
     if let (Command::Preempt(preemption), Ok(_)) = (command, &applied.outcome) {
         reference_pools::check_preemption(before, preemption, after.now)?;
         for victim in &preemption.victims {
+            let attempt = before.workload(&victim.key).filter(|w| w.uid == victim.uid).and_then(Workload::live_attempt);
+            if attempt.is_none_or(|attempt| attempt.number != victim.attempt || attempt.stop.is_some()) {
+                ensure!(
+                    after.workload(&victim.key) == before.workload(&victim.key),
+                    "{} changed, although the victim had ended",
+                    victim.key
+                );
+                continue;
+            }
             let phase = after.workloads[&victim.key].phase;
             ensure!(phase == Phase::Draining, "{} is {phase} after it was preempted", victim.key);
         }

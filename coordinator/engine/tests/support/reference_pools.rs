@@ -272,7 +272,7 @@ fn of_pool(held_by_pool: &BTreeMap<PoolName, ResourceSums>, pool: &PoolName) -> 
     held_by_pool.get(pool).cloned().unwrap_or_default()
 }
 
-/// Divides every resource over the whole tree. Reservations of the GPU models in `models` count for all GPUs too.
+/// Divides every resource over the whole tree. Reservations of the GPUs in `models` count for other resources too.
 fn division(
     state: &State,
     fleet: &ResourceSums,
@@ -289,7 +289,15 @@ fn division(
     for resource_name in resources {
         let amount = fleet.get(&resource_name).copied().unwrap_or(0);
         let (mut plain, mut granted): (BTreeMap<PoolName, ResourceSums>, BTreeMap<PoolName, u64>) = Default::default();
-        divide_below(None, amount, (&resource_name, models), &specs, demands, &BTreeMap::new(), &mut plain);
+        divide_below(
+            None,
+            (amount, amount_of(Some(models), "gpu")),
+            (&resource_name, models),
+            &specs,
+            demands,
+            &BTreeMap::new(),
+            &mut plain,
+        );
         // Divides it again, and raises the entitlements of pools with a credit grant, and of all
         // pools above them.
         for (leaf, grant) in state.pools.credit_grants() {
@@ -302,7 +310,15 @@ fn division(
                     to.saturating_sub(entitlement);
             }
         }
-        divide_below(None, amount, (&resource_name, models), &specs, demands, &granted, &mut all);
+        divide_below(
+            None,
+            (amount, amount_of(Some(models), "gpu")),
+            (&resource_name, models),
+            &specs,
+            demands,
+            &granted,
+            &mut all,
+        );
     }
     all
 }
@@ -496,7 +512,7 @@ fn demand_of(
 
 fn divide_below(
     parent: Option<&PoolName>,
-    amount: u64,
+    (amount, all_gpus): (u64, u64),
     (resource_name, models): (&str, &ResourceSums),
     specs: &BTreeMap<PoolName, PoolSpec>,
     demands: &BTreeMap<PoolName, ResourceSums>,
@@ -511,13 +527,39 @@ fn divide_below(
     };
     let claims_to = |name: &str| -> Vec<PoolClaim> { below.iter().map(|pool| claim(pool, name)).collect() };
     let mut claims = claims_to(resource_name);
+    let mut gpu_claims = claims_to("gpu");
+    let of_models = models.iter().filter(|(name, _)| name.starts_with("gpu/"));
+    reserve_models(&mut gpu_claims, &of_models.map(|(name, amount)| (*amount, claims_to(name))).collect::<Vec<_>>());
+    let gets = |claim: &PoolClaim| match claim.quota.lending {
+        Lending::Static => claim.quota.reservation,
+        Lending::Elastic => claim.quota.reservation.min(claim.demand),
+    };
+    let gpus: Vec<u64> = gpu_claims.iter().map(gets).collect();
     if resource_name == "gpu" {
-        let models = models.iter().filter(|(name, _)| name.starts_with("gpu/"));
-        reserve_models(&mut claims, &models.map(|(name, amount)| (*amount, claims_to(name))).collect::<Vec<_>>());
+        claims = gpu_claims;
+    } else if all_gpus > 0 {
+        // Reserved GPUs come with their part of the rest.
+        let rest = amount.saturating_sub(claims.iter().map(gets).sum());
+        let part = |own: u64| rest * own.min(all_gpus) / all_gpus.max(gpus.iter().sum());
+        for ((claim, own), pool) in claims.iter_mut().zip(&gpus).zip(&below) {
+            let implied = match resource_name.starts_with("gpu/") {
+                true => part(quota(&specs[*pool], "gpu").reservation.min(*own)) / 1000 * 1000,
+                false => part(*own),
+            };
+            claim.quota.reservation = claim.quota.reservation.max(implied.min(claim.demand));
+        }
     }
     let unit = if resource_name.starts_with("gpu") { 1000 } else { 1 };
-    for (pool, entitlement) in below.iter().zip(reference_divide(amount, &claims, unit)) {
+    for ((pool, entitlement), gpus) in below.iter().zip(reference_divide(amount, &claims, unit)).zip(gpus) {
         add(all.entry((*pool).clone()).or_default(), resource_name, entitlement);
-        divide_below(Some(pool), entitlement, (resource_name, models), specs, demands, granted, all);
+        divide_below(
+            Some(pool),
+            (entitlement, gpus.min(all_gpus)),
+            (resource_name, models),
+            specs,
+            demands,
+            granted,
+            all,
+        );
     }
 }

@@ -152,21 +152,24 @@ impl History {
                     let applied = self.apply(Command::Archive { workloads: to_archive })?;
                     applied.map_err(|r| format!("an ended workload was not archived: {r}"))?;
                 }
-                for credit_grant in plan.credit_grants {
-                    let applied = self.apply(Command::GrantCredit(Box::new(credit_grant)))?;
-                    applied.map_err(|r| format!("a new credit grant was rejected: {r}"))?;
-                }
                 for end in plan.drains {
                     self.drained += 1;
                     let applied = self.apply(Command::EndDrained(Box::new(end)))?;
                     applied.map_err(|r| format!("a new end for a drain was rejected: {r}"))?;
                 }
+                let mut is_stale = false;
                 for preemption in plan.preemptions {
-                    self.check_preemption_effect(&preemption)?;
+                    // A gang may count on what the victims of an earlier one leave.
+                    if !is_stale {
+                        self.check_preemption_effect(&preemption)?;
+                    }
                     self.preemptions.push(preemption.clone());
-                    let applied = self.apply(Command::Preempt(Box::new(preemption)))?;
-                    // Bindings of the same plan may have changed what the pools hold.
-                    let _stale = applied.is_err();
+                    // Bindings and drains of the same plan may have changed what the pools hold.
+                    is_stale |= self.apply(Command::Preempt(Box::new(preemption)))?.is_err();
+                }
+                for credit_grant in plan.credit_grants {
+                    let applied = self.apply(Command::GrantCredit(Box::new(credit_grant)))?;
+                    applied.map_err(|r| format!("a new credit grant was rejected: {r}"))?;
                 }
             }
             _ => {
@@ -493,6 +496,7 @@ fn reported_size(w: &Workload, last: &Attempt, size: u8) -> Option<Resized> {
 /// step.
 pub fn run(ops: &[Op]) -> Result<History, String> {
     let mut history = History::new();
+    history.accepted(Command::RaiseLevel { to: engine::Level::LATEST })?;
     for (i, op) in ops.iter().enumerate() {
         history.step(op).map_err(|e| format!("step {i}: {e}"))?;
     }

@@ -1,7 +1,8 @@
 //! Checks that a preemption lets its gang start, and that nothing is preempted in vain.
 
+use engine::Phase;
 use engine::commands::{Preemption, Shrink, Victim};
-use engine::state::Workload;
+use engine::state::{TimelineEvent, Workload};
 use protocol::control::GroupPlacement;
 use protocol::ids::*;
 use protocol::pool::Lending;
@@ -91,6 +92,21 @@ impl History {
                 })
                 .sum()
         };
+        // The planner does not count on an end that is minutes late, or on one that no agent can confirm.
+        let is_overdue = |w: &Workload| {
+            let ending = w.live_attempt().filter(|a| a.cluster == *cluster && !freed(&[], &[], w).is_empty());
+            ending.is_some_and(|attempt| {
+                let mut old =
+                    w.timeline.iter().filter(|entry| entry.at >= attempt.bound_at && entry.at.0 + 300_000 < self.now);
+                attempt.is_unconfirmed()
+                    || old.any(|entry| {
+                        entry.phase == Phase::Draining || matches!(entry.what, TimelineEvent::Shrunk { .. })
+                    })
+            })
+        };
+        if self.state.workloads().any(is_overdue) {
+            return Ok(());
+        }
         let enough = |victims: &[Victim], shrinks: &[Shrink]| {
             by.spec.batch.is_some() && members(victims, shrinks) >= u64::from(need.count)
         };

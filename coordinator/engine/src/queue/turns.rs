@@ -33,6 +33,8 @@ pub(super) struct PoolProgress<'a> {
     has_first: bool,
     /// The GPUs that it is entitled to, and the unused part of them, as of a number of decisions.
     gpus: Option<(usize, u64, u64)>,
+    /// Whether it had a reservation of a GPU model left then.
+    has_unused_models: bool,
     /// Whether a gang may fit that its entitlement does not hold.
     pub(super) wants_more: bool,
     /// The needs of its gangs that have earmarks.
@@ -62,6 +64,7 @@ impl<'a> PoolProgress<'a> {
             holder: None,
             has_first: false,
             gpus: None,
+            has_unused_models: false,
             wants_more: false,
             earmarked: Amounts::default(),
             excessive_gpus: u64::MAX,
@@ -167,7 +170,9 @@ impl<'a> SchedulingPass<'a> {
     fn serve(&mut self, queued: Queued<'a>) -> Next {
         let class = queued.class;
         let (entitled, unused) = self.entitled_gpus(queued.pool);
-        let is_within = class.total.gpu_milli <= unused;
+        let is_within = class.total.gpu_milli <= unused
+            || (self.pools[queued.pool].has_unused_models
+                && self.ledger.is_entitled_to(&class.pool, &needs(&class.gang), &NOTHING));
         let may_fit = self.may_fit_now(queued, !is_within && self.rooms.last_free(class).is_none());
         let pool = &mut self.pools[queued.pool];
         pool.wants_more |= may_fit && !is_within;
@@ -300,9 +305,10 @@ impl<'a> SchedulingPass<'a> {
     /// Returns the GPUs that a pool is entitled to, and how many of them it does not use.
     fn entitled_gpus(&mut self, pool: usize) -> (u64, u64) {
         let decisions = self.decisions();
-        let PoolProgress { name, gpus, .. } = &mut self.pools[pool];
+        let PoolProgress { name, gpus, has_unused_models, .. } = &mut self.pools[pool];
         gpus.take_if(|(as_of, ..)| *as_of != decisions);
         let (_, entitled, unused) = *gpus.get_or_insert_with(|| {
+            *has_unused_models = self.ledger.has_unused_models(name);
             let entitled = self.ledger.bound(name, &Resource::Gpu).unwrap_or(u64::MAX);
             (decisions, entitled, entitled.saturating_sub(self.ledger.will_hold(name, &Resource::Gpu)))
         });

@@ -183,7 +183,9 @@ impl Ledger<'_> {
             let kept = self.reserved_against(pool, request).map_or(0, |reserved| reserved.gang.of(resource));
             let held = self.held(pool).of(resource);
             let wanted = held.saturating_add(needs);
-            let borrows = request.borrows && (kept == 0 || request.may_backfill());
+            let total = |model: &Resource| self.held(pool).of(model).saturating_add(more.of(model));
+            let borrows = (request.borrows || (*resource == Resource::Gpu && self.reserves_models(pool, more, total)))
+                && (kept == 0 || request.may_backfill());
             // Even an entitled gang leaves STATIC reservations free: its part is with the pools that have borrowed it.
             ((wanted.saturating_add(kept) > most && !borrows) || self.static_owner(pool, resource, needs).is_some())
                 .then(|| Shortfall { kept, ..shortfall(pool, QuotaBound::Entitlement, resource, most, held, needs) })
@@ -233,12 +235,21 @@ impl Ledger<'_> {
 
     /// Returns whether a gang fits its pool's entitlement once `released` and all that is ending are gone.
     pub(crate) fn is_entitled_to(&self, pool: &PoolName, more: &Amounts, released: &Amounts) -> bool {
-        more.iter().all(|(resource, more)| self.has_room_for(pool, resource, more, released))
+        more.iter().all(|(resource, _)| self.has_room_for(pool, resource, more, released))
     }
 
-    pub(super) fn has_room_for(&self, pool: &PoolName, resource: &Resource, more: u64, released: &Amounts) -> bool {
-        let wanted = || self.will_hold(pool, resource).saturating_sub(released.of(resource)).saturating_add(more);
-        self.bound(pool, resource).is_none_or(|most| wanted() <= most)
+    pub(super) fn has_room_for(
+        &self,
+        pool: &PoolName,
+        resource: &Resource,
+        more: &Amounts,
+        released: &Amounts,
+    ) -> bool {
+        let wanted = |resource: &Resource| {
+            self.will_hold(pool, resource).saturating_sub(released.of(resource)).saturating_add(more.of(resource))
+        };
+        self.bound(pool, resource).is_none_or(|most| wanted(resource) <= most)
+            || (*resource == Resource::Gpu && self.reserves_models(pool, more, wanted))
     }
 
     /// Returns whether a gang would fit its pool's entitlement and limits if nothing else ran.

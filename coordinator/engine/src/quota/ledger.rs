@@ -11,6 +11,7 @@ use super::admission::{ReservedQuota, held_in_tree};
 use super::division::{Entitlements, divided_resources};
 use super::lending::UnusedReservations;
 use super::ratio::Ratio;
+use crate::level::Level;
 use crate::state::pools::Pools;
 use crate::state::usage::{holds, needs};
 use crate::state::{QueueKey, State, Workload};
@@ -62,6 +63,7 @@ pub(crate) struct Ledger<'a> {
     /// The resources for which pools are held to their entitlements.
     pub(crate) divided: BTreeSet<Resource>,
     entitled: Entitlements,
+    level: Level,
     /// Resources that the leaves hold or have claimed in usable clusters.
     pub(super) held: PoolAmounts,
     /// The same in all clusters, for each pool with all pools below it.
@@ -102,6 +104,7 @@ impl<'a> Ledger<'a> {
             divided: divided_resources(&state.pools, &fleet),
             fleet,
             entitled,
+            level: state.level,
             held,
             tree: held_in_tree(&state.pools, usage),
             claimed: PoolAmounts::new(),
@@ -152,6 +155,27 @@ impl<'a> Ledger<'a> {
         let entitled = self.bound(pool, resource)?;
         let held = self.keeps(pool, resource).saturating_sub(released.of(resource));
         (held > entitled).then_some((held, entitled))
+    }
+
+    /// Returns true if a pool's reservations of single models cover all GPUs of `amounts`, given its `total` of each
+    /// model. Such GPUs are its own, however many others it uses.
+    pub(super) fn reserves_models(&self, pool: &PoolName, amounts: &Amounts, total: impl Fn(&Resource) -> u64) -> bool {
+        let Some(spec) = self.pools.spec(pool).filter(|_| self.level >= Level(7)) else { return false };
+        let is_covered = |model: &Resource| {
+            let reserved = spec.quota(model).reservation;
+            reserved > 0 && total(model) <= reserved.min(self.entitled(pool).of(model))
+        };
+        let covered =
+            amounts.iter().filter(|(resource, _)| matches!(resource, Resource::Model(_)) && is_covered(resource));
+        covered.map(|(_, amount)| amount).sum::<u64>() >= amounts.of(&Resource::Gpu).max(1)
+    }
+
+    /// Returns true if a pool has not used up its reservation of some GPU model.
+    pub(crate) fn has_unused_models(&self, pool: &PoolName) -> bool {
+        let mut quotas = self.pools.spec(pool).into_iter().flat_map(|spec| &spec.resources.0);
+        quotas.any(|(resource, quota)| {
+            matches!(resource, Resource::Model(_)) && self.will_hold(pool, resource) < quota.reservation
+        })
     }
 
     /// Returns true if any pool exceeds its entitlement.

@@ -111,7 +111,10 @@ impl<'r> Rights<'r> {
             self.needs.0.keys().filter(|resource| is_gpu(resource) == of_gpus).find_map(|resource| {
                 let (held, entitled) = self.ledger.excess(&victim.pool, resource, released)?;
                 let reason = || PreemptionReason::OverEntitlement { resource: resource.clone(), held, entitled };
-                holds_any(members, resource).then(reason)
+                let kept = |model: &Resource| self.ledger.keeps(&victim.pool, model).saturating_sub(released.of(model));
+                let is_own =
+                    || *resource == Resource::Gpu && self.ledger.reserves_models(&victim.pool, &holds(members), kept);
+                (holds_any(members, resource) && !is_own()).then(reason)
             })
         };
         let scarce = excess(uses_gpus);
@@ -174,11 +177,11 @@ impl<'r> Rights<'r> {
         may_replace: bool,
     ) -> Option<&'m Resource> {
         let released = of(released, &self.by.pool);
-        let fits = |resource: &Resource, more: u64| {
-            (may_replace && released.of(resource) >= more)
+        let fits = |resource: &Resource| {
+            (may_replace && released.of(resource) >= more.of(resource))
                 || self.ledger.has_room_for(&self.by.pool, resource, more, released)
         };
-        more.iter().find(|(resource, more)| !fits(resource, *more)).map(|(resource, _)| resource)
+        more.iter().map(|(resource, _)| resource).find(|resource| !fits(resource))
     }
 }
 

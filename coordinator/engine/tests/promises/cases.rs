@@ -293,3 +293,20 @@ fn borrowers_go_before_an_entitled_backfill() {
     world.assert_running("entitled", 1);
     assert_eq!(world.victims, 2);
 }
+
+#[test]
+fn other_models_cost_no_pool_its_reserved_one() {
+    let mut world = World::new(&["2xH100 3xL4"], DELAY_MS, Lags::default());
+    world.pool("a", "gpu/H100=8");
+    world.pool("b", "gpu/H100=8");
+    world.pool("c", "");
+    world.submit_many("small", 3, "pool=a w=1x8xL4");
+    world.submit_many("borrower", 2, "pool=c w=1x8xH100 priority=1");
+    world.run(1_000);
+    for (pool, owners) in [("a", 1), ("b", 2)] {
+        world.submit(&format!("owner-{pool}"), &format!("pool={pool} w=1x8xH100"));
+        world.run(OWED_MS);
+        world.assert_running("owner", owners);
+        assert_eq!(world.victims, owners);
+    }
+}

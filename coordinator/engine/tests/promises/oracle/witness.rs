@@ -164,6 +164,10 @@ impl<'q, 'a> Search<'q, 'a> {
             return held(&Resource::Cpu) > settings.quota(&Resource::Cpu).reservation;
         }
 
+        let is_reserved = |model| held(model) <= settings.quota(model).reservation;
+        if holds.0.keys().filter(|resource| matches!(resource, Resource::Model(_))).any(is_reserved) {
+            return false;
+        }
         snapshot.divided.iter().any(|resource| {
             let is_lacking = is_gpu(resource) == job.uses_gpus() && self.demand.of(resource) > 0;
             is_lacking && holds.of(resource) > 0 && held(resource) > snapshot.entitled.of(pool, resource)

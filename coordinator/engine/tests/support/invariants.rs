@@ -12,6 +12,7 @@ use protocol::control::{AttemptReport, AttemptState, GroupPlacement, Order, Stop
 use protocol::data::DataKey;
 use protocol::errors::FailureClass;
 use protocol::ids::*;
+use protocol::pool::QueueOrder;
 use protocol::resources::Resources;
 use protocol::workload::DataNeed;
 
@@ -363,9 +364,7 @@ fn ends(workload: &Workload, command: &Command, before: &State) -> bool {
 /// Compares the indices of the state with slow computations.
 fn check_views(state: &State) -> Check {
     let mut queued: Vec<&Workload> = state.workloads().filter(|w| w.phase == Phase::Queued).collect();
-    queued.sort_by_key(|w| {
-        (-i64::from(w.spec.priority), w.submitted_at.0 + super::reference_queue::late_ms(state, w), w.order)
-    });
+    queued.sort_by_key(|w| (-i64::from(w.spec.priority), w.submitted_at.0 + late_ms(state, w), w.order));
     let queue: Vec<&WorkloadKey> = state.waiting().collect();
     ensure!(
         queue == queued.iter().map(|w| &w.key).collect::<Vec<_>>(),
@@ -467,4 +466,10 @@ pub fn check_nodes(state: &State, fleet: &Fleet) -> Check {
         ensure!(held.fits_in(&node.total), "{cluster}/{name}: {held} held of {}", node.total);
     }
     Ok(())
+}
+
+/// Returns by how much later than its submission a workload is queued, in ms.
+fn late_ms(state: &State, w: &Workload) -> u64 {
+    let serves_least_first = state.pools.spec(&w.pool).is_some_and(|s| s.order == QueueOrder::LeastServed);
+    if serves_least_first { super::reference_queue::counts_as(w, state.now) * 36_000_000 } else { 0 }
 }

@@ -1,17 +1,9 @@
 //! A reference model of the queue of a pool that serves the least served first. It shares no code
 //! with the engine.
 
-use engine::State;
 use engine::state::{Attempt, TimelineEvent, Workload};
 use protocol::ids::UnixMs;
-use protocol::pool::QueueOrder;
 use protocol::resources::Resources;
-
-/// Returns by how much later than its submission a workload is queued, in ms.
-pub fn late_ms(state: &State, w: &Workload) -> u64 {
-    let serves_least_first = state.pools.spec(&w.pool).is_some_and(|s| s.order == QueueOrder::LeastServed);
-    if serves_least_first { counts_as(w, state.now) * 36_000_000 } else { 0 }
-}
 
 /// Returns the hours of one GPU that a workload counts as, or of one core if it uses no GPUs,
 /// rounded down to a power of four. That is what it has received, or what is left of its declared

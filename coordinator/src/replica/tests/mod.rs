@@ -278,10 +278,13 @@ fn planner_memory_survives_leader_change() {
     (2..=10).for_each(|number| second(&mut three, number));
     assert_eq!(three.replicas[0].state().applied, entries, "nothing is written where nothing changes");
 
+    // A second blocked pool is news, so the memory is written again.
+    let pool: protocol::ids::PoolName = "other".parse().unwrap();
+    let create = Command::SetPool { name: pool.clone(), spec: Box::default(), expect: engine::commands::Expect::Any };
+    three.handle(1, Input::Propose(RequestId(3), create));
     let mut another = command("v", 0);
     if let Command::Submit { spec, .. } = &mut another {
-        let spec = std::sync::Arc::make_mut(spec);
-        spec.batch.as_mut().unwrap().groups[0].cpu = Cpu(2000);
+        std::sync::Arc::make_mut(spec).pool = Some(pool.into());
     }
     three.handle(1, Input::Propose(RequestId(2), another));
     three.settle();

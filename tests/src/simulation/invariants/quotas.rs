@@ -2,16 +2,45 @@
 //! rules allow it. The log is executed again, and each placement, growth and preemption is compared
 //! with a slow model of pools that shares no code with the engine.
 
-use engine::commands::Command;
+use std::collections::VecDeque;
+
+use engine::commands::{Command, Preemption};
 use engine::state::State;
+use protocol::ids::UnixMs;
+use protocol::pool::Resource;
 
 use super::Invariant;
 use super::log_replay::LogReplay;
-use super::reference_pools::{check_bound, check_limits, check_preemption, check_tree};
+use super::reference_pools::{check_bound, check_limits, check_preemption, check_tree, entitlements, sums_of};
 use crate::simulation::facts::Fact;
 
+/// More commands than are ever applied between a plan and its preemptions.
+const PLAN_AGE: usize = 32;
+
 #[derive(Default)]
-pub(crate) struct Quotas(LogReplay);
+pub(crate) struct Quotas {
+    log: LogReplay,
+    /// The states before the last commands, latest first.
+    recent: VecDeque<State>,
+}
+
+/// Checks the entitlements that a preemption states, which the replicas trust. The log does not say which demand the
+/// planner could place, so this is a lower bound: none of a pool's own queue counts, and all of the others' queues do.
+fn check_entitlements(recent: &VecDeque<State>, preemption: &Preemption, now: UnixMs) -> Result<(), String> {
+    let Some(planned) = &preemption.entitlements else { return Ok(()) };
+    let fleet = sums_of(&preemption.fleet);
+    for (pool, amounts) in &planned.by_pool {
+        let stated = amounts.of(&Resource::Gpu);
+        let least = |state| {
+            let all = entitlements(state, &preemption.clusters, &fleet, now, |workload| workload.pool != *pool);
+            all.get(pool).and_then(|sums| sums.get("gpu")).copied().unwrap_or(0)
+        };
+        if recent.iter().filter(|state| state.pools.version == planned.version).all(|state| least(state) > stated) {
+            return Err(format!("{} preempts as if pool {pool} were entitled to only {stated} gpu", preemption.by));
+        }
+    }
+    Ok(())
+}
 
 fn check(before: &State, command: &Command, after: &State) -> Result<(), String> {
     match command {
@@ -36,6 +65,13 @@ impl Invariant for Quotas {
     }
 
     fn observe(&mut self, _at_us: u64, fact: &Fact<'_>) -> Result<(), String> {
-        self.0.observe(fact, check)
+        self.log.observe(fact, |before, command, after| {
+            self.recent.push_front(before.clone());
+            self.recent.truncate(PLAN_AGE);
+            if let Command::Preempt(preemption) = command {
+                check_entitlements(&self.recent, preemption, after.now)?;
+            }
+            check(before, command, after)
+        })
     }
 }

@@ -108,8 +108,7 @@ fn one_is_preempted(arrival: u64) -> Trace {
 
 #[test]
 fn preempted_job_resumes_from_last_checkpoint() {
-    // The capacity is taken back once it was lent for 30 s, by the plan a millisecond later. The
-    // attempt ends after its grace period.
+    // The capacity is taken back once it was lent for 30 s. The attempt ends after its grace period.
     for (arrival, saved) in [(2000, CHECKPOINT_MS), (1000, 0), (3590, CHECKPOINT_MS)] {
         let trace = one_is_preempted(arrival);
         let reservations: Vec<u64> = trace.pools.values().map(|p| p.reservation).collect();
@@ -121,7 +120,7 @@ fn preempted_job_resumes_from_last_checkpoint() {
             assert_eq!(waits_and_ends(&trace, Name::Tidewater, false), [(0, 3600 * S), (10 * S, 10_800 * S)]);
             continue;
         }
-        let stopped = arrival * S + 30_001;
+        let stopped = arrival * S + 30 * S;
         let lost = stopped - saved;
         assert_eq!(outcome.preemptions, 1);
         assert!((outcome.lost_gpu_hours * 3_600_000.0 - 4.0 * lost as f64).abs() < 1e-3, "{outcome:?}");
@@ -146,15 +145,16 @@ fn least_served_order_favors_short_jobs() {
     };
     let submitted = [(0, 7200 * S), (5300 * S, 7800 * S), (3400 * S, 8400 * S)];
     assert_eq!(by(QueueOrder::Submitted), submitted);
-    // Each time: 30 s and a millisecond before the preemption, 10 s of grace period, and 600 s of
+    // Each time: 30 s before the preemption, 10 s of grace period, and 600 s of
     // run time. The first job repeats its work since the last checkpoint: 30 s after half an hour,
     // and all of the 1,860 s between the two preemptions.
-    let (first, second) = (1900 * S + 40_001, 4400 * S + 40_001);
+    let first = 1940 * S;
+    let second = 4440 * S;
     let resumed = [(first + 600 * S), (second + 600 * S)];
     let kept_1 = CHECKPOINT_MS;
-    let kept_2 = (kept_1 + 4430 * S + 1 - resumed[0]) / CHECKPOINT_MS * CHECKPOINT_MS;
+    let kept_2 = (kept_1 + 4430 * S - resumed[0]) / CHECKPOINT_MS * CHECKPOINT_MS;
     let end = resumed[1] + 7200 * S - kept_2;
-    let least = [(1200 * S, end), (40_001, first + 600 * S), (40_001, second + 600 * S)];
+    let least = [(1200 * S, end), (40 * S, first + 600 * S), (40 * S, second + 600 * S)];
     assert_eq!(by(QueueOrder::LeastServed), least);
 }
 

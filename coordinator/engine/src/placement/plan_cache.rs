@@ -319,7 +319,9 @@ mod tests {
         in_flight: InFlight,
     ) -> (ClusterSummary, FreeCapacity) {
         let (anew, free_anew) = ClusterSummary::of(Some(nodes), is_open, in_flight.clone(), None);
-        let (summary, free_capacity) = ClusterSummary::of(Some(nodes), is_open, in_flight, Some(cached));
+        let (summary, mut free_capacity) = ClusterSummary::of(Some(nodes), is_open, in_flight, Some(cached));
+        // Each plan then replaces the reservations with those in its memory.
+        free_capacity.set_marks(&[]);
         assert_eq!((&summary.models, &summary.free, &free_capacity), (&anew.models, &anew.free, &free_anew));
         (summary, free_capacity)
     }

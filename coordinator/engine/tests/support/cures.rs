@@ -101,7 +101,12 @@ impl CureRun {
                     }
                 }
             }
-            WaitCause::Companion { .. } | WaitCause::NoTokens | WaitCause::InDoubt { .. } | WaitCause::BeingPlaced => {
+            WaitCause::BeingPlaced => {
+                // A gang with victims starts elsewhere only just before the GPUs there would be idle for too long.
+                self.history.plan_and_wait(4_000);
+                Ok("being placed")
+            }
+            WaitCause::Companion { .. } | WaitCause::NoTokens | WaitCause::InDoubt { .. } => {
                 Err("no history has this reason".into())
             }
         }

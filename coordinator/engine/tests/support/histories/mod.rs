@@ -88,6 +88,12 @@ impl History {
         plan_on(&self.state, &self.fleet.capacity, &self.memory, UnixMs(self.now), 100)
     }
 
+    /// Keeps the memory of a plan whose commands are lost, and advances the time.
+    pub fn plan_and_wait(&mut self, ms: u64) {
+        self.memory = self.plan().memory;
+        self.now += ms;
+    }
+
     /// Advances the time if it is earlier.
     pub fn wait_until(&mut self, at: UnixMs) {
         self.now = self.now.max(at.0);

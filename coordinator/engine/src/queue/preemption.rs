@@ -15,7 +15,7 @@ use std::sync::Arc;
 use itertools::Itertools;
 use protocol::ids::{Uid, UnixMs};
 use protocol::placement::add;
-use protocol::pool::Amounts;
+use protocol::pool::{Amounts, Resource};
 use protocol::workload::GroupNeed;
 
 use super::candidates::would_hold;
@@ -274,6 +274,7 @@ impl<'a> SchedulingPass<'a> {
                 target,
                 &set.assignments,
                 &would_hold(target, &request.gang, &set.assignments),
+                set.victims.iter().any(|pick| pick.held.of(&Resource::Gpu) > 0),
             ),
             until: last.map_or(now, |(end, _)| end),
             last: last.map(|(_, uid)| uid),

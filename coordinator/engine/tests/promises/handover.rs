@@ -151,3 +151,19 @@ fn pools_do_not_trade_a_scarce_node_for_ever() {
     world.assert_running("routine", 2);
     world.assert_running("urgent", 1);
 }
+
+#[test]
+fn cpu_job_keeps_the_place_of_the_gpu_job_it_overtook() {
+    for terms in ["", "within"] {
+        let mut world = World::new(&["1xH100"], DELAY_MS, LAGS[0]);
+        world.pool("a", &format!("gpu=8 {terms}"));
+        world.pool("b", "");
+        world.submit_many("cores", 2, "pool=b w=1x60cpu exits=300");
+        world.run(1_000);
+        world.submit("urgent", "pool=a w=1x60cpu priority=1");
+        world.submit("training", "pool=a w=1x8");
+        world.settle(10 * OWED_MS);
+        world.assert_running("urgent", 1);
+        assert_eq!(world.victims, 1);
+    }
+}

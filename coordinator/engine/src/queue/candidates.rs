@@ -68,7 +68,7 @@ impl<'a> SchedulingPass<'a> {
                 continue;
             }
             let Some(shortfall) = self.ledger.shortfall(&request.class.pool, &held, admission) else {
-                let bypassed = self.bypassed(request, target, &best.assignments, &held, false);
+                let bypassed = self.bypassed(request, target, &best.assignments, &held);
                 return Ok(Place { best: best.clone(), allowed, evaluations, bypassed });
             };
             miss = Miss::Quota(shortfall);
@@ -83,37 +83,32 @@ impl<'a> SchedulingPass<'a> {
         self.find_place(request, admission).map(|place| self.bind(request, place))
     }
 
-    /// Returns the gangs whose quota or nodes a placement uses on condition that it is preempted for them. One
-    /// that `replaces_gpu_work` inherits that work's precedence over gangs without GPUs.
+    /// Returns the gangs whose quota or nodes a placement uses on condition that it is preempted for them.
     pub(super) fn bypassed(
         &self,
         request: &PlacementRequest<'a>,
         target: &TargetCluster<'_>,
         assignments: &[GroupAssignment],
         held: &Amounts,
-        replaces_gpu_work: bool,
     ) -> Vec<ReservationHolder> {
         if !request.admission.may_backfill() {
             return vec![];
         }
-        let is_gpu_work = replaces_gpu_work || request.class.total.gpu_milli > 0;
         let mut all = Vec::from_iter(self.ledger.bypassed(&request.class.pool, held, request.admission).cloned());
         for row in assignments.iter().flat_map(|assignment| assignment.nodes.keys()) {
             let holder = self.reservations.holder_against(target.free_capacity.reserved_for(*row), &request.access);
             let gangs = holder.into_iter().chain(self.earmarks.against(request, target, *row));
-            all.extend(
-                gangs.filter(|gang| !(is_gpu_work && self.would_strand(gang, request))).map(Workload::as_holder),
-            );
+            all.extend(gangs.filter(|gang| !self.would_strand(gang, request)).map(Workload::as_holder));
         }
         all.sort();
         all.dedup();
         all
     }
 
-    /// Returns true if a gang without GPUs would be preempted for GPU work as soon as it had taken its place. So that
+    /// Returns true if a gang without GPUs would be preempted for a workload as soon as it had taken its place. So that
     /// is no backfill, or the two would preempt each other for ever.
     fn would_strand(&self, gang: &Workload, request: &PlacementRequest<'a>) -> bool {
-        if gang.pool == request.class.pool {
+        if request.class.total.gpu_milli == 0 || gang.pool == request.class.pool {
             return false;
         }
         let needs = needs(&gang.spec.gang());

@@ -227,10 +227,42 @@ impl<'a> SchedulingPass<'a> {
             .max()
     }
 
+    /// Returns the gangs of other pools that have reserved the nodes of a gang's victims, and had to wait for these. They
+    /// have to wait for the gang too. As their backfill it would lose its place at once, and could win it back for ever.
+    fn outranked_holders(&self, request: &PlacementRequest<'a>, set: &VictimSet<'a>) -> Vec<Uid> {
+        let gang = request.workload;
+        let ends_for = |pick: &Pick<'_>, other: Uid| match self.claims.of(pick.workload.uid) {
+            Some(claim) => claim.stored.bypassed.iter().any(|holder| holder.uid == other),
+            None => pick.workload.live_attempt().is_some_and(|attempt| attempt.ends_for(other)),
+        };
+        // A pool that only replaces its work with more of the same must not keep a reserved node from draining.
+        let is_replaced = |pick: &Pick<'_>| {
+            pick.workload.pool == gang.pool
+                && pick.kind() != Kind::Claim
+                && !ends_for(pick, gang.uid)
+                && (request.class.total.gpu_milli > 0 || pick.held.of(&Resource::Gpu) == 0)
+        };
+        let won = set.victims.iter().filter(|pick| pick.cluster == set.cluster && !is_replaced(pick));
+        let nodes: BTreeSet<_> =
+            won.flat_map(|pick| &*pick.members).flat_map(|group| &group.nodes).map(|share| &share.node).collect();
+        let target = self.placer.targets.at(set.cluster);
+        set.assignments
+            .iter()
+            .flat_map(|assignment| assignment.nodes.keys())
+            .filter(|row| target.node(**row).is_some_and(|node| nodes.contains(&node.name)))
+            .filter_map(|row| {
+                self.reservations.holder_against(target.free_capacity.reserved_for(*row), &request.access)
+            })
+            .filter(|holder| holder.pool != gang.pool && !set.victims.iter().any(|pick| ends_for(pick, holder.uid)))
+            .map(|holder| holder.uid)
+            .collect()
+    }
+
     /// Preempts victims, and gives their gang its claim. `moves` is true for a consolidation.
     pub(super) fn claim(&mut self, request: &PlacementRequest<'a>, set: &VictimSet<'a>, moves: bool) {
         let now = self.context.now;
         let gang = request.workload;
+        let outranked = self.outranked_holders(request, set);
         let mut last = self.last_end(set);
         let mut unconfirmed = vec![];
         let mut victims = BTreeSet::new();
@@ -264,18 +296,15 @@ impl<'a> SchedulingPass<'a> {
             self.preemptions.push(self.preemption(gang, &set.victims, moves));
         }
         let target = self.placer.targets.at(set.cluster);
+        let held = would_hold(target, &request.gang, &set.assignments);
+        let mut bypassed = self.bypassed(request, target, &set.assignments, &held);
+        bypassed.retain(|holder| !outranked.contains(&holder.uid));
         let claim = Claim {
             uid: gang.uid,
             attempt: gang.next_attempt(),
             cluster: target.cluster.info.name.clone(),
             placement: placements(target, &request.gang, &set.assignments),
-            bypassed: self.bypassed(
-                request,
-                target,
-                &set.assignments,
-                &would_hold(target, &request.gang, &set.assignments),
-                set.victims.iter().any(|pick| pick.held.of(&Resource::Gpu) > 0),
-            ),
+            bypassed,
             until: last.map_or(now, |(end, _)| end),
             last: last.map(|(_, uid)| uid),
             victims: victims.into_iter().collect(),

@@ -167,3 +167,19 @@ fn cpu_job_keeps_the_place_of_the_gpu_job_it_overtook() {
         assert_eq!(world.victims, 1);
     }
 }
+
+#[test]
+fn reclaimed_node_does_not_go_back_to_the_borrower() {
+    let mut world = World::new(&["1xL4 2xH100"], DELAY_MS, LAGS[0]);
+    for (pool, quota) in [("a", "gpu=6"), ("b", "gpu=12"), ("c", "gpu=6")] {
+        world.pool(pool, quota);
+    }
+    world.submit("other", "pool=c w=1x6xH100");
+    world.submit_many("scarce", 2, "pool=b w=1x6xL4");
+    world.run(1_000);
+    world.submit("borrower", "pool=b w=1x8xH100");
+    world.submit("owner", "pool=a w=1x6xL4");
+    world.settle(10 * OWED_MS);
+    world.assert_running("owner", 1);
+    assert_eq!(world.victims, 1);
+}

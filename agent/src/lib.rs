@@ -5,6 +5,7 @@ pub mod clock;
 pub mod cluster;
 pub mod guard;
 pub mod kube;
+pub mod listen;
 pub mod locked;
 pub mod node;
 #[cfg(feature = "planted")]

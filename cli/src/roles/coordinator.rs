@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::mem::ManuallyDrop;
-use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use access::audit::AuditLog;
 use access::config::Config;
+use agent::listen;
 use anyhow::Context;
 use api::sign_in::Gate;
 use coordinator::identity::renewal::RenewalIssuer;
@@ -90,9 +91,9 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let credentials = crate::dev::federation::credentials(&args.identity)?;
     let id = explicit_id.map_or_else(|| replica_of_certificate(&credentials, &args.identity), Ok)?;
     let mut ended = ShutdownSignal::new()?;
-    let quic = UdpSocket::bind(args.listen).with_context(|| format!("--listen {}", args.listen))?;
-    let http = TcpListener::bind(args.http).with_context(|| format!("--http {}", args.http))?;
-    let probes = args.probes.map(|at| TcpListener::bind(at).with_context(|| format!("--probes {at}"))).transpose()?;
+    let quic = listen::udp(args.listen).with_context(|| format!("--listen {}", args.listen))?;
+    let http = listen::tcp(args.http).with_context(|| format!("--http {}", args.http))?;
+    let probes = args.probes.map(|at| listen::tcp(at).with_context(|| format!("--probes {at}"))).transpose()?;
     let config = coordinator::run::Config {
         id,
         data_dir: args.data_dir,

@@ -1,4 +1,4 @@
-//! The little of HTTP that commands need to answer a browser on this machine.
+//! The little of HTTP that commands need to answer a browser on this machine, and the agent to answer probes.
 
 use std::time::Duration;
 
@@ -20,13 +20,23 @@ pub async fn read_head(connection: &mut TcpStream) -> std::io::Result<Vec<u8>> {
     Ok(read)
 }
 
-/// Responds to a browser with a line of text. The request must have been read,
+/// Responds with a line of text. The request must have been read,
 /// because closing a connection with unread data resets it, and the response would be lost.
-pub async fn response(mut connection: TcpStream, status: &str, text: &str) -> std::io::Result<()> {
+pub async fn response(connection: TcpStream, status: &str, text: &str) -> std::io::Result<()> {
+    typed_response(connection, status, "text/plain; charset=utf-8", &format!("{text}\n")).await
+}
+
+/// Does the same with a body of any media type.
+pub async fn typed_response(
+    mut connection: TcpStream,
+    status: &str,
+    media_type: &str,
+    body: &str,
+) -> std::io::Result<()> {
     let response = format!(
-        "HTTP/1.1 {status}\r\ncontent-type: text/plain; charset=utf-8\r\ncache-control: no-store\r\n\
-         connection: close\r\ncontent-length: {}\r\n\r\n{text}\n",
-        text.len() + 1
+        "HTTP/1.1 {status}\r\ncontent-type: {media_type}\r\ncache-control: no-store\r\n\
+         connection: close\r\ncontent-length: {}\r\n\r\n{body}",
+        body.len()
     );
     connection.write_all(response.as_bytes()).await?;
     connection.shutdown().await

@@ -19,6 +19,7 @@ macro_rules! print_error_line {
     }};
 }
 
+mod agent_status;
 mod args;
 #[cfg(all(test, feature = "server"))]
 mod command_reference;
@@ -74,10 +75,14 @@ const DEFAULT_LOG_FILTER: &str =
 /// The events of the federation (docs/concepts/failures.md), which a coordinator logs as well.
 const EVENTS: &str = "coordinator::run::event_log=info";
 
+/// The state of the connections to coordinators, which an agent logs as well.
+const CONNECTIONS: &str = "agent::run::health=info";
+
 /// Writes logs to stderr, filtered by RUST_LOG.
 fn set_up_logging(command: &Command) {
     let default = match command {
         Command::Coordinator(_) => format!("{DEFAULT_LOG_FILTER},{EVENTS}"),
+        Command::Agent(_) => format!("{DEFAULT_LOG_FILTER},{CONNECTIONS}"),
         _ => DEFAULT_LOG_FILTER.to_owned(),
     };
     let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| default.into());

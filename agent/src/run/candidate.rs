@@ -5,13 +5,18 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use protocol::identity::Identity;
-use protocol::quic::Visitors;
+use protocol::quic::{Visitors, agent_config};
 use quinn::Endpoint;
 use tokio::sync::{mpsc, watch};
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
+use super::certificates::Certificates;
+use super::connector::{self, Connector};
+use super::health::Health;
+use super::link;
 use super::nodes::{self, ListenError};
+use super::tokens::TokenIssuers;
 use super::{Config, INBOX, KUBERNETES_INBOX, Kubernetes, Running, StartError, start_prepared};
 use crate::cluster::KubernetesInput;
 use crate::kube;
@@ -43,6 +48,10 @@ pub struct PreparedAgent {
     pub(super) lacks_policies: watch::Receiver<bool>,
     /// The address for guards in pods, which is only served by the leader.
     pub(super) listen_guards: Option<SocketAddr>,
+    pub(super) connectors: Vec<Connector>,
+    /// Dropping this ends the idle connections of a standby.
+    pub(super) standing_by: Option<DropGuard>,
+    pub(super) health: Health,
     /// Nodes are refused until this is cancelled.
     refusing_nodes: CancellationToken,
     pub(super) tasks: TaskTracker,
@@ -65,6 +74,8 @@ pub async fn prepare(mut config: Config) -> Result<PreparedAgent, StartError> {
         })?),
         None => None,
     };
+    let health = Health::new(&config.coordinators);
+    let connectors = connectors(&config, &health)?;
     let refusing_nodes = stop.child_token();
     let (policies, lacks_policies) = watch::channel(false);
     if let Some(Kubernetes { access, mut settings, lease, nodes: tokens, listen_guards }) = config.kubernetes.take() {
@@ -87,6 +98,13 @@ pub async fn prepare(mut config: Config) -> Result<PreparedAgent, StartError> {
         if let Some(endpoint) = &listener {
             tasks.spawn(nodes::refuse_all(endpoint.clone(), refusing_nodes.clone()));
         }
+        let standing_by = (!connectors.is_empty()).then(|| {
+            let record = Some(certificate.clone());
+            let certificates = Certificates::new(config.credentials.clone(), record, TokenIssuers::default());
+            let until = stop.child_token();
+            tasks.spawn(until.clone().run_until_cancelled_owned(connector::stand_by(connectors.clone(), certificates)));
+            until.drop_guard()
+        });
         let (capacity, leadership) = (Some((capacity, tell)), Some(leadership));
         return Ok(PreparedAgent {
             config,
@@ -100,6 +118,9 @@ pub async fn prepare(mut config: Config) -> Result<PreparedAgent, StartError> {
             certificate: Some(certificate),
             lacks_policies,
             listen_guards,
+            connectors,
+            standing_by,
+            health,
             refusing_nodes,
             tasks,
             stop,
@@ -127,13 +148,36 @@ pub async fn prepare(mut config: Config) -> Result<PreparedAgent, StartError> {
         certificate: None,
         lacks_policies,
         listen_guards: None,
+        connectors,
+        standing_by: None,
+        health,
         refusing_nodes,
         tasks,
         stop,
     })
 }
 
+fn connectors(config: &Config, health: &Health) -> Result<Vec<Connector>, StartError> {
+    let endpoint =
+        link::endpoint(&config.coordinators).map_err(|cause| StartError::System { what: "QUIC socket", cause })?;
+    let tls = agent_config(&config.credentials)?;
+    let connectors = config.coordinators.iter().map(|(replica, address)| Connector {
+        endpoint: endpoint.clone(),
+        config: tls.clone(),
+        credentials: config.credentials.clone(),
+        replica: *replica,
+        address: address.clone(),
+        health: health.clone(),
+    });
+    Ok(connectors.collect())
+}
+
 impl PreparedAgent {
+    /// Returns the agent's condition, which stays up to date after it starts.
+    pub fn health(&self) -> Health {
+        self.health.clone()
+    }
+
     /// Waits until the agent may act. It can be cancelled and called again.
     pub async fn wait_for_leadership(&mut self) -> Result<(), StartError> {
         if let Some(leadership) = &mut self.leadership {

@@ -12,6 +12,7 @@ use quinn::Connection;
 use rustls_pki_types::CertificateDer;
 use tokio::sync::watch;
 
+use super::fault::{Cause, Fault};
 use super::tokens::TokenIssuers;
 use crate::kube::certificate::CertificateRecord;
 
@@ -62,15 +63,15 @@ impl Certificates {
 
     /// Handles the notices of a coordinator until the connection ends, or its certificate is revoked.
     /// Returns the reason.
-    pub async fn serve(&self, connection: &Connection) -> String {
+    pub async fn serve(&self, connection: &Connection) -> Fault {
         let coordinator = match Holder::at_other_end(connection) {
             Ok(coordinator) => coordinator,
-            Err(error) => return error.to_string(),
+            Err(error) => return Fault::new(Cause::Interrupted, error.to_string()),
         };
         tokio::select! {
-            ended = self.handle_notices(connection) => ended,
+            ended = self.handle_notices(connection) => Fault::new(Cause::Interrupted, ended),
             () = coordinator.revoked(self.revocations.subscribe()) => {
-                format!("the certificate of {} is revoked", coordinator.identity)
+                Fault::new(Cause::Revoked, format!("the certificate of {} is revoked", coordinator.identity))
             }
         }
     }

@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
+use super::health::Health;
 use super::nodes::NodeHandle;
 use super::orders::RuntimeOrder;
 use crate::clock;
@@ -41,6 +42,7 @@ pub struct Core {
     terms: Option<Terms>,
     links: BTreeMap<ReplicaId, mpsc::Sender<AgentMessage>>,
     nodes: BTreeMap<NodeSession, NodeHandle>,
+    health: Health,
 }
 
 impl Core {
@@ -52,9 +54,10 @@ impl Core {
         events: mpsc::Receiver<CoreEvent>,
         orders: mpsc::UnboundedSender<RuntimeOrder>,
         terms: Option<Terms>,
+        health: Health,
     ) -> Result<Self, OpenError> {
         let (agent, first) = Agent::open(journal, config, recovered, clock::monotonic(), unix_now())?;
-        Ok(Self { agent, first, events, orders, terms, links: BTreeMap::new(), nodes: BTreeMap::new() })
+        Ok(Self { agent, first, events, orders, terms, links: BTreeMap::new(), nodes: BTreeMap::new(), health })
     }
 
     /// Starts the thread and returns it. If the journal fails, the whole process ends: only the
@@ -105,6 +108,7 @@ impl Core {
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         while !stop.is_cancelled() {
+            self.health.record_step(self.nodes.len(), self.events.len());
             let input = tokio::select! {
                 biased;
                 _ = ticks.tick() => Input::Tick,

@@ -5,21 +5,22 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use protocol::codec::IntegerLists;
 use protocol::control::{AgentMessage, AgentSetup, CoordinatorMessage, LogRequest, NO_LOG, NO_WORKER_LOG, Opening};
 use protocol::ids::ReplicaId;
 use protocol::quic::{
-    Address, ConnectFailed, FrameError, accepts_facts, column_encoding, read_frame, read_known_frame,
-    replica_server_name, write_agent_frame,
+    Address, FrameError, accepts_facts, column_encoding, read_frame, read_known_frame, write_agent_frame,
 };
-use quinn::{ClientConfig, Connection, ConnectionError, Endpoint, RecvStream, SendStream, VarInt};
+use quinn::{Connection, ConnectionError, Endpoint, RecvStream, SendStream, VarInt};
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::TaskTracker;
 
 use super::certificates::Certificates;
+use super::connector::Connector;
 use super::core::CoreEvent;
+use super::fault::{Cause, Fault};
 use super::outbox::Outbox;
 use super::pages::Pages;
 use super::tokens::TokenIssuers;
@@ -29,21 +30,13 @@ use crate::runtime::any::{AnyLog, AnyLogError, AnyRuntime};
 
 /// The maximum number of queued messages per connection.
 const QUEUE: usize = 1024;
-/// The first and the longest time between two attempts to connect.
-const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 /// The time between two checks whether the agent's setup has changed.
 const SETUP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The parameters of a connection.
 pub struct Link {
-    /// The socket.
-    pub endpoint: Endpoint,
-    /// The TLS configuration.
-    pub config: ClientConfig,
-    /// The replica.
-    pub replica: ReplicaId,
-    /// Its address.
-    pub address: Address,
+    /// The replica, and how to reach it.
+    pub connector: Connector,
     /// The queue of events for the core.
     pub inbox: mpsc::Sender<CoreEvent>,
     /// The runtime, for logs and pages.
@@ -82,79 +75,49 @@ pub fn endpoint(coordinators: &BTreeMap<ReplicaId, Address>) -> std::io::Result<
 
 impl Link {
     /// Connects and serves, and reconnects forever.
-    pub async fn run(self) {
-        let mut wait = RETRY.0;
-        let (mut reported, mut reported_end) = (false, None);
-        loop {
-            match self.connect().await {
-                Ok((connection, send, receive)) => {
-                    let began = Instant::now();
-                    let given = self.serve(connection, send, receive).await;
-                    // Most reasons need a person, and each new connection ends for the same one.
-                    if let Some(reason) = given.filter(|reason| reported_end.as_ref() != Some(reason)) {
-                        tracing::error!(replica = %self.replica, reason, "the coordinator ended this agent's session");
-                        reported_end = Some(reason);
-                    }
-                    // A connection that ended at once was rejected, and probably will be again.
-                    if began.elapsed() > RETRY.1 {
-                        wait = RETRY.0;
-                    }
-                    let _ = self.inbox.send(CoreEvent::Input(Input::Disconnected { replica: self.replica })).await;
-                }
-                Err(error) if error.is_refused_certificate() && !reported => {
-                    reported = true;
-                    tracing::error!(
-                        replica = %self.replica, address = %self.address, %error,
-                        "a coordinator and this agent do not accept each other's certificate: replace one that has \
-                         expired (docs/tasks/upkeep.md), and create both with \
-                         the same CA (tidewater identity --ca DIR)"
-                    );
-                }
-                Err(error) => tracing::debug!(replica = %self.replica, %error, "can't connect to a coordinator"),
-            }
-            tokio::time::sleep(wait).await;
-            wait = (wait * 2).min(RETRY.1);
-        }
+    pub async fn run(self) -> Infallible {
+        self.connector.run(|connection| self.session(connection)).await
     }
 
-    async fn connect(&self) -> Result<(Connection, SendStream, RecvStream), ConnectFailed> {
-        let name = replica_server_name(self.replica);
-        let address = self.address.look_up_for(&self.endpoint).await?;
-        let connection = self.endpoint.connect_with(self.config.clone(), address, &name)?.await?;
-        let (send, receive) = connection.open_bi().await?;
-        Ok((connection, send, receive))
+    async fn session(&self, connection: Connection) -> Fault {
+        let (send, receive) = match connection.open_bi().await {
+            Ok(streams) => streams,
+            Err(error) => return self.connector.explain(error),
+        };
+        let fault = self.serve(connection, send, receive).await;
+        let _ = self.inbox.send(CoreEvent::Input(Input::Disconnected { replica: self.connector.replica })).await;
+        fault
     }
 
-    /// Serves a connection until it ends. Returns the coordinator's reason if it gave one.
-    async fn serve(&self, connection: Connection, send: SendStream, receive: RecvStream) -> Option<String> {
+    /// Serves a connection until it ends. Returns the reason.
+    async fn serve(&self, connection: Connection, send: SendStream, receive: RecvStream) -> Fault {
         let (queue, waiting) = mpsc::channel(QUEUE);
         let outbox = Outbox::new(waiting, self.facts.clone().filter(|_| accepts_facts(&connection)));
         // The core ends a connection by dropping its queue.
         let setups = queue.downgrade();
         // Also closes the connection when the agent stops, which ends all logs and pages on it.
         let _close_on_drop = CloseOnDrop(connection.clone());
-        let _registration = self.issuers.add(self.replica, connection.clone());
-        if self.inbox.send(CoreEvent::LinkUp(self.replica, queue)).await.is_err() {
-            return None;
+        let _registration = self.issuers.add(self.connector.replica, connection.clone());
+        if self.inbox.send(CoreEvent::LinkUp(self.connector.replica, queue)).await.is_err() {
+            return Fault::new(Cause::Interrupted, "the agent is stopping");
         }
         let ended = tokio::select! {
-            ended = self.read(&connection, receive) => match ended {
-                Ok(ended) => ended,
-                Err(Refused(reason)) => return Some(reason),
-            },
-            never = self.report_setup(setups) => match never {},
-            ended = write(send, outbox, column_encoding(&connection)) => ended,
-            ended = self.serve_streams(&connection) => ended,
-            ended = self.certificates.serve(&connection) => ended,
-        };
-        tracing::debug!(replica = %self.replica, reason = ended, "a connection to a coordinator ended");
+                    ended = self.read(&connection, receive) => match ended {
+                        Ok(ended) => ended,
+                        Err(Refused(reason)) => return Fault::refused(&reason),
+                    },
+                    never = self.report_setup(setups) => match never {},
+                    ended = write(send, outbox, column_encoding(&connection)) => ended,
+                    ended = self.serve_streams(&connection) => ended,
+                    fault = self.certificates.serve(&connection) => match fault.cause {
+         Cause::Revoked => return fault,
+         _ => fault.problem,
+        },
+                };
         // The end of the connection may overtake the message with its reason.
-        match connection.close_reason()? {
-            // A coordinator that stops closes its connections with code 0.
-            ConnectionError::ApplicationClosed(close) if close.error_code != 0u32.into() => {
-                Some(String::from_utf8_lossy(&close.reason).into_owned())
-            }
-            _ => None,
+        match connection.close_reason() {
+            None | Some(ConnectionError::LocallyClosed) => Fault::new(Cause::Interrupted, ended),
+            Some(error) => self.connector.explain(error),
         }
     }
 
@@ -175,15 +138,14 @@ impl Link {
 
     async fn read(&self, connection: &Connection, stream: RecvStream) -> Result<String, Refused> {
         let mut stream = tokio::io::BufReader::new(stream);
-        let ignored =
-            |kind| tracing::warn!(replica = %self.replica, %kind, "ignored an unknown message of a coordinator");
+        let ignored = |kind| tracing::warn!(replica = %self.connector.replica, %kind, "ignored an unknown message of a coordinator");
         loop {
             match read_known_frame::<CoordinatorMessage>(&mut stream, ignored).await {
                 Ok(Some(message)) => {
                     if let CoordinatorMessage::Refused { reason } = message {
                         return Err(Refused(reason));
                     }
-                    let input = Input::FromCoordinator { replica: self.replica, message };
+                    let input = Input::FromCoordinator { replica: self.connector.replica, message };
                     if self.inbox.send(CoreEvent::Input(input)).await.is_err() {
                         return Ok("shutting down".into());
                     }
@@ -191,7 +153,7 @@ impl Link {
                 Ok(None) => return Ok("the coordinator ended it".into()),
                 Err(error) => {
                     if let FrameError::Codec(wrong) = &error {
-                        tracing::error!(replica = %self.replica, %wrong, "received an invalid message from a coordinator");
+                        tracing::error!(replica = %self.connector.replica, %wrong, "received an invalid message from a coordinator");
                         connection.close(0u32.into(), wrong.to_string().as_bytes());
                     }
                     return Ok(error.to_string());

@@ -5,7 +5,11 @@
 
 mod candidate;
 mod certificates;
+mod connector;
 pub(crate) mod core;
+mod dial;
+mod fault;
+mod health;
 mod link;
 pub mod node;
 mod node_auth;
@@ -29,9 +33,8 @@ use std::time::Duration;
 use protocol::control::{AttemptState, ClusterInfo};
 use protocol::identity::Identity;
 use protocol::ids::{AttemptId, ClusterName, Incarnation, ReplicaId};
-use protocol::quic::{Address, Credentials, IdentityError, TlsError, agent_config};
+use protocol::quic::{Address, Credentials, IdentityError, TlsError};
 use quinn::Endpoint;
-use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -50,6 +53,8 @@ use crate::runtime::process::JobUsers;
 use crate::runtime::tokens::TokenSource;
 use crate::runtime::{Runtime, RuntimeError, RuntimeEvent};
 pub use candidate::{PreparedAgent, prepare};
+pub use fault::{Cause, Fault};
+pub use health::{Condition, Health, LinkCondition};
 
 /// The configuration of an agent process.
 pub struct Config {
@@ -205,10 +210,14 @@ async fn start_prepared(
         lacks_policies,
         listener,
         listen_guards,
+        connectors,
+        standing_by,
+        health,
         tasks,
         stop,
         ..
     } = prepared;
+    health.record_active();
     let system = |what| move |cause| StartError::System { what, cause };
     let (source, token_asks) = TokenSource::new();
     // Before attempts are recovered, because live ones continue with it.
@@ -221,6 +230,9 @@ async fn start_prepared(
             config.cluster.manifests.push(check.framework);
         }
         if let Some(why) = check.missing {
+            if config.cluster.frameworks.contains(&check.framework) {
+                health.record_missing(check.framework);
+            }
             config.cluster.frameworks.retain(|f| *f != check.framework);
             missing.push((check.framework, why));
         }
@@ -239,19 +251,15 @@ async fn start_prepared(
     let (inbox, inputs) = mpsc::channel(INBOX);
     #[cfg(feature = "planted")]
     crate::simulated::offer_inbox(&inbox);
-    let endpoint = link::endpoint(&config.coordinators).map_err(system("QUIC socket"))?;
-    let client = agent_config(&config.credentials)?;
     let pages = pages::Pages::default();
     let issuers = tokens::TokenIssuers::default();
     let credentials = config.credentials.clone();
     let certificates = certificates::Certificates::new(credentials, certificate, issuers.clone());
     certificates.load().await;
-    for (replica, address) in &config.coordinators {
+    drop(standing_by);
+    for connector in connectors {
         let link = link::Link {
-            endpoint: endpoint.clone(),
-            config: client.clone(),
-            replica: *replica,
-            address: address.clone(),
+            connector,
             inbox: inbox.clone(),
             runtime: runtime.clone(),
             pages: pages.clone(),
@@ -264,7 +272,7 @@ async fn start_prepared(
         let stop = stop.clone();
         tasks.spawn(async move {
             tokio::select! {
-                () = link.run() => {}
+                never = link.run() => match never {},
                 () = stop.cancelled() => {}
             }
         });
@@ -296,7 +304,7 @@ async fn start_prepared(
     if let (AnyRuntime::Kubernetes(kubernetes), Some(address)) = (&runtime, listen_guards) {
         // Not earlier: replicas that wait for leadership refuse guards, so that these find the
         // leader.
-        let admission = TcpListener::bind(address).await.map_err(system("TCP socket for guards"))?;
+        let admission = crate::listen::async_tcp(address).map_err(system("TCP socket for guards"))?;
         let (kubernetes, tracker, stop) = (kubernetes.clone(), tasks.clone(), stop.clone());
         tasks.spawn(async move { kubernetes.answer_guards(admission, tracker, stop).await });
     }
@@ -304,7 +312,7 @@ async fn start_prepared(
     tasks.spawn(orders::carry_out(runtime.clone(), waiting, inbox, sampler.clone(), stop.clone()));
     let cluster = config.cluster.clone();
     let agent = AgentConfig { follows_kubernetes, ..AgentConfig::new(config.cluster, config.nodes) };
-    let core = core::Core::open(journal, agent, recovered, inputs, orders, terms)?;
+    let core = core::Core::open(journal, agent, recovered, inputs, orders, terms, health)?;
     let thread = core.start(stop.clone()).map_err(system("the core's thread"))?;
     tracing::info!(cluster = %cluster.name, "agent runs");
     Ok(Running { runtime, cluster, nodes, missing, stop, tasks, sampler, listener, thread, leadership: None })

@@ -5,8 +5,10 @@
 //! Nothing is queued for a slow or absent agent: the sampler collects changes until it can send
 //! them, and only the latest state counts.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::collections::VecDeque;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use protocol::identity::{CertificateNotice, Identity};
@@ -20,6 +22,9 @@ use quinn::{ClientConfig, Connection, ConnectionError, Endpoint, RecvStream, Sen
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
+use super::core::unix_now;
+use super::dial;
+use super::fault::Fault;
 use crate::node::NodeSampler;
 
 /// The first and the longest time between two attempts to connect. The actual time is a random
@@ -38,6 +43,8 @@ const TOKEN_CHECK_INTERVAL: Duration = Duration::from_secs(20);
 /// Time after which a connection counts as successful, so that the next reconnects start quickly
 /// again.
 const STABLE_AFTER: Duration = Duration::from_secs(5);
+/// How many reasons are remembered, so that alternating ones are reported only once.
+const REMEMBERED_REASONS: usize = 8;
 
 /// An error while setting up a node's connection.
 #[derive(Debug, thiserror::Error)]
@@ -120,32 +127,32 @@ impl NodeLink {
         sampler: &NodeSampler,
         mut frames: mpsc::Receiver<NodeFrame>,
         stop: CancellationToken,
-        mut report: impl FnMut(LinkStatus),
+        report: impl FnMut(LinkStatus),
     ) {
         let mut wait = RETRY.0;
-        let mut reported = None;
+        let mut failures = 0;
+        let report = without_repetitions(report);
         loop {
             let began = Instant::now();
             let connected = tokio::select! {
-                connected = self.connect() => connected,
+                connected = self.connect(failures, &report) => connected,
                 () = stop.cancelled() => return,
             };
             let why = match connected {
                 Ok(link) => {
                     report(LinkStatus::Connected(link.connection.remote_address()));
-                    reported = None;
-                    let renewed = self.renew(link.connection.clone(), link.sent_token.clone(), &mut report);
-                    match link.stream(sampler, &mut frames, renewed, &stop).await {
+                    let upkeep = self.upkeep(link.connection.clone(), link.sent_token.clone(), &report);
+                    match link.stream(sampler, &mut frames, upkeep, &stop).await {
                         Some(down) => down,
                         None => return,
                     }
                 }
-                Err(down) => down,
+                Err(down) => {
+                    failures += 1;
+                    down
+                }
             };
-            if reported.as_ref() != Some(&why.reason) {
-                report(LinkStatus::Down(why.reason.clone()));
-                reported = Some(why.reason);
-            }
+            report(LinkStatus::Down(why.reason));
             if began.elapsed() >= STABLE_AFTER {
                 wait = RETRY.0;
             }
@@ -157,23 +164,29 @@ impl NodeLink {
         }
     }
 
-    async fn connect(&self) -> Result<Link, Disconnection> {
-        let down =
-            |error: &dyn std::fmt::Display| Disconnection::because(format!("can't connect to {}: {error}", self.agent));
-        let address =
-            self.agent.look_up(|_| true).await.map_err(|e| Disconnection::because(format!("can't connect to {e}")))?;
-        let own = match (address.ip().is_loopback(), address.is_ipv6()) {
-            (true, true) => IpAddr::from(Ipv6Addr::LOCALHOST),
-            (true, false) => IpAddr::from(Ipv4Addr::LOCALHOST),
-            (false, true) => IpAddr::from(Ipv6Addr::UNSPECIFIED),
-            (false, false) => IpAddr::from(Ipv4Addr::UNSPECIFIED),
+    fn cannot_connect(&self, why: &dyn std::fmt::Display) -> String {
+        format!("can't connect to the agent of cluster {} at {}: {why}", self.cluster, self.agent)
+    }
+
+    fn explain(&self, error: &ConnectFailed) -> Fault {
+        let own = match &self.proof {
+            Proof::Certificate(credentials) => credentials.holder().ok(),
+            Proof::Token(_) => None,
         };
-        let endpoint = Endpoint::client(SocketAddr::new(own, 0)).map_err(|e| down(&e))?;
+        Fault::of(error, own.as_ref(), unix_now())
+    }
+
+    async fn connect(&self, turn: usize, report: &impl Fn(LinkStatus)) -> Result<Link, Disconnection> {
+        let down = |why: &dyn std::fmt::Display| Disconnection::because(self.cannot_connect(why));
+        let slow = |fault: Fault| report(LinkStatus::Down(self.cannot_connect(&fault)));
+        let address = dial::resolve(&self.agent, turn, slow).await.map_err(|error| down(&self.explain(&error)))?;
+        let endpoint = Endpoint::client(dial::local_address(address)).map_err(|e| down(&e))?;
         let sent_token = match &self.proof {
             Proof::Token(file) => Some(read_token(file).map_err(Disconnection::because)?),
             Proof::Certificate(_) => None,
         };
-        let opened = tokio::time::timeout(ACCEPT_TIMEOUT, self.open(&endpoint, address, sent_token.as_deref())).await;
+        let opened =
+            tokio::time::timeout(ACCEPT_TIMEOUT, self.open(&endpoint, address, sent_token.as_deref(), slow)).await;
         let late = || down(&format!("it did not accept this node within {} s", ACCEPT_TIMEOUT.as_secs()));
         match opened.map_err(|_| late())? {
             Ok((connection, send, receive)) => Ok(Link { endpoint, connection, send, receive, sent_token }),
@@ -186,19 +199,7 @@ impl NodeLink {
                 let why = "this replica of the agent is not the leader, or has too many connections";
                 Err(down(&why))
             }
-            Err(error) if error.is_refused_certificate() && matches!(self.proof, Proof::Token(_)) => {
-                Err(Disconnection::because(format!(
-                    "{} ({address}) is not the agent of cluster {} according to the given CA, or it accepts no node \
-                     tokens ({error}), which requires a Kubernetes cluster",
-                    self.agent, self.cluster
-                )))
-            }
-            Err(error) if error.is_refused_certificate() => Err(Disconnection::because(format!(
-                "{} ({address}) and this node do not accept each other's certificate ({error}): it must be the agent of \
-                 cluster {}, and both certificates must be from the same CA (tidewater identity --ca DIR)",
-                self.agent, self.cluster
-            ))),
-            Err(error) => Err(down(&error)),
+            Err(error) => Err(down(&self.explain(&error))),
         }
     }
 
@@ -207,9 +208,10 @@ impl NodeLink {
         endpoint: &Endpoint,
         address: SocketAddr,
         token: Option<&str>,
+        slow: impl FnOnce(Fault),
     ) -> Result<(Connection, SendStream, RecvStream), ConnectFailed> {
         let name = agent_server_name(&self.cluster);
-        let connection = endpoint.connect_with(self.tls.clone(), address, &name)?.await?;
+        let connection = dial::handshake(endpoint.connect_with(self.tls.clone(), address, &name)?, slow).await?;
         if let Some(token) = token {
             send_token(&connection, token).await?;
         }
@@ -218,13 +220,24 @@ impl NodeLink {
         Ok((connection, send, receive))
     }
 
+    /// Renews the node's proof, and reports when the agent falls silent. Never returns.
+    async fn upkeep(&self, connection: Connection, sent_token: Option<String>, report: &impl Fn(LinkStatus)) {
+        let silence = dial::watch_silence(&connection, |outcome| match outcome {
+            Ok(()) => report(LinkStatus::Connected(connection.remote_address())),
+            Err(fault) => report(LinkStatus::Down(self.cannot_connect(&fault))),
+        });
+        tokio::select! {
+            () = self.renew(connection.clone(), sent_token, report) => {}
+            never = silence => match never {},
+        }
+    }
+
     /// Uses each new certificate from the agent, or sends it each new token. Never returns.
-    async fn renew(&self, connection: Connection, mut sent_token: Option<String>, report: &mut impl FnMut(LinkStatus)) {
+    async fn renew(&self, connection: Connection, mut sent_token: Option<String>, report: &impl Fn(LinkStatus)) {
         let file = match &self.proof {
             Proof::Token(file) => file,
             Proof::Certificate(credentials) => return take_certificates(&connection, credentials, report).await,
         };
-        let mut reported = None;
         loop {
             tokio::time::sleep(TOKEN_CHECK_INTERVAL).await;
             match read_token(file) {
@@ -232,22 +245,37 @@ impl NodeLink {
                 // If sending fails, the connection has ended, which `stream` handles.
                 Ok(token) => {
                     if send_token(&connection, &token).await.is_ok() {
-                        (sent_token, reported) = (Some(token), None);
+                        sent_token = Some(token);
                     }
                 }
-                Err(why) if reported.as_ref() == Some(&why) => {}
                 Err(why) => {
                     report(LinkStatus::Down(format!("{why}; the connection lasts until the last token expires")));
-                    reported = Some(why);
                 }
             }
         }
     }
 }
 
+/// Passes on each reason only once until the node is connected again.
+fn without_repetitions(report: impl FnMut(LinkStatus)) -> impl Fn(LinkStatus) {
+    let state = Mutex::new((report, VecDeque::new()));
+    move |status| {
+        let (report, reasons) = &mut *state.lock().expect("no holder of this lock panics");
+        match &status {
+            LinkStatus::Connected(_) => reasons.clear(),
+            LinkStatus::Down(reason) if reasons.contains(reason) => return,
+            LinkStatus::Down(reason) => {
+                reasons.push_front(reason.clone());
+                reasons.truncate(REMEMBERED_REASONS);
+            }
+        }
+        report(status);
+    }
+}
+
 /// Uses each renewed certificate that the agent sends. Never returns: `stream` handles the end of the
 /// connection.
-async fn take_certificates(connection: &Connection, credentials: &Credentials, report: &mut impl FnMut(LinkStatus)) {
+async fn take_certificates(connection: &Connection, credentials: &Credentials, report: &impl Fn(LinkStatus)) {
     while let Ok(notice) = next_notice(connection).await {
         let CertificateNotice::Renewed { pem } = notice else { continue };
         let renewed = credentials.renew(&pem).map_err(|error| error.to_string()).and_then(|is_newer| match is_newer {

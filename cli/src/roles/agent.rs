@@ -1,15 +1,18 @@
 //! `tidewater agent`: the agent of a member cluster, either of a Kubernetes cluster or with
 //! declared nodes and processes on this machine.
 
-use std::net::{SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use agent::listen;
 use agent::node::NodeConfig;
 use agent::runtime::process::{JobUsers, default_cache_dir, default_runtime_dir};
 use anyhow::Context;
 use protocol::ids::{ClusterName, NodeName};
+use tokio_util::sync::CancellationToken;
 
+use super::probes::Probes;
 use super::{Peer, by_id};
 use crate::dev::fleet::Fleet;
 use crate::shutdown::ShutdownSignal;
@@ -45,6 +48,9 @@ pub struct Args {
     /// in the fleet file provide no CPU and memory
     #[arg(long, value_name = "ADDRESS")]
     pub listen_nodes: Option<SocketAddr>,
+    /// The address for /healthz, /readyz, /metrics and /status (HTTP, without sign-in)
+    #[arg(long, value_name = "ADDRESS")]
+    pub probes: Option<SocketAddr>,
     #[command(flatten)]
     pub kubernetes: super::kubernetes::KubernetesArgs,
     /// The users that run jobs, if they are processes of this machine: `own` gives each attempt a user
@@ -108,9 +114,10 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         config
     });
     let listen_nodes = match args.listen_nodes {
-        Some(address) => Some(UdpSocket::bind(address).with_context(|| format!("--listen-nodes {address}"))?),
+        Some(address) => Some(listen::udp(address).with_context(|| format!("--listen-nodes {address}"))?),
         None => None,
     };
+    let probes = args.probes.map(|at| listen::async_tcp(at).with_context(|| format!("--probes {at}"))).transpose()?;
     let job_users = JobUsersArg::choose(args.job_users)?;
     let (cache_dir, runtime_dir) = shared_folders(job_users);
     let mut kubernetes = args.kubernetes.of(&cluster.name, args.data_dir.as_deref());
@@ -118,7 +125,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         kubernetes.settings.model_rules = fleet.gpu_models.iter().map(|model| model.0.clone()).collect();
     }
     let mut ended = ShutdownSignal::new()?;
-    let mut prepared = agent::run::prepare(agent::run::Config {
+    let config = agent::run::Config {
         cluster: cluster.info()?,
         nodes: if kubernetes.is_some() { vec![] } else { cluster.declared()? },
         credentials: crate::dev::federation::credentials(&args.identity)?,
@@ -131,8 +138,15 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         node,
         listen_nodes,
         kubernetes,
-    })
-    .await?;
+    };
+    let credentials = config.credentials.clone();
+    let mut prepared = agent::run::prepare(config).await?;
+    let stopping = CancellationToken::new();
+    if let Some(listener) = probes {
+        let probes =
+            Probes { cluster: args.cluster, credentials, health: prepared.health(), stopping: stopping.clone() };
+        tokio::spawn(probes.serve(listener));
+    }
     // This waits while another replica is the leader.
     tokio::select! {
         led = prepared.wait_for_leadership() => led?,
@@ -150,6 +164,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         None => print_line!("ready: agent of cluster {}", running.cluster.name),
     }
     ended.wait().await;
+    stopping.cancel();
     if args.end_attempts {
         running.stop_with_attempts(5_000).await?;
     } else {

@@ -5,6 +5,7 @@ pub mod coordinator;
 pub mod identity;
 pub mod kubernetes;
 pub mod node;
+mod probes;
 pub mod runtime;
 
 use std::collections::BTreeMap;

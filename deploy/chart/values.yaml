@@ -41,7 +41,7 @@ networkPolicy:
 
 coordinator:
   enabled: false
-  # 1 or 3. To change it later, follow docs/tasks/upkeep.md.
+  # 1 or 3. docs/tasks/replicas.md has the steps from 1 to 3. Coordinators refuse to go from 3 to 1.
   replicas: 3
   # One Secret per replica, with the files of `tidewater identity --replica N`.
   identitySecrets: [coordinator-1, coordinator-2, coordinator-3]
@@ -50,6 +50,12 @@ coordinator:
     secret: coordinator-access
     # If false, sign-in is off until the Secret exists, and whoever reaches the API may do anything.
     required: true
+    # If either list is set, they replace the Secret's access.yaml, and admin.kubeconfig still works.
+    # Such as [{url: "https://login.example.org", clientId: tidewater, usernameClaim: email}].
+    # The Secret's files are in /access, for fields such as clientSecretFile.
+    issuers: []
+    # Such as [{kind: Group, name: platform}].
+    admins: []
   # Host names of the API, besides those of the ingress and the route.
   allowedHosts: []
   # The https URL at which verifiers of workload tokens reach the API. Default: no tokens.
@@ -65,7 +71,7 @@ coordinator:
     parameters: {}
     allowedTopologies: []
   # `preferred`, `required` or `none`. A disk ties its replica to the zone of its first start.
-  # With `required`, replicas run only on nodes that have a zone label.
+  # With `required`, each replica waits for a zone of its own.
   zoneSpread: preferred
 
   # A UDP Service for each replica, coordinator-N-outside, for agents in other clusters.
@@ -238,6 +244,9 @@ monitoring:
   # NetworkPolicy peers that may read metrics. Default: if monitors are enabled, the pods with the
   # label app.kubernetes.io/name=prometheus in the namespace `monitoring`.
   allowFrom: []
+  # Whether the metrics port, which has no sign-in, names pools: true, false or `auto`. That is true
+  # if monitors and network policies are enabled, and no healthCheckRanges open the port to others.
+  poolMetrics: auto
   # A ServiceMonitor for coordinators and a PodMonitor for agents. They need the Prometheus operator.
   monitors:
     enabled: false

@@ -1,0 +1,119 @@
+{{- if .Values.agent.enabled }}
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: tidewater-agent
+  labels:
+    {{- include "tidewater.labels" (list . "agent") | nindent 4 }}
+rules:
+  # Capacity: the resources of nodes, and what pods use of them.
+  - apiGroups: [""]
+    resources: [nodes]
+    verbs: [list, watch]
+  # The same for devices that are allocated by claims. Kubernetes itself creates and deletes the
+  # claim of a pod, from the attempt's template.
+  - apiGroups: [resource.k8s.io]
+    resources: [resourceslices, resourceclaims, deviceclasses]
+    verbs: [list, watch]
+  - apiGroups: [resource.k8s.io]
+    resources: [resourceclaimtemplates]
+    verbs: [create, delete, get, list, watch]
+  # The other inputs of the scheduler's filters: where volumes can be used, what runtime classes add
+  # to pods, and the labels by which pod affinity selects namespaces.
+  - apiGroups: [""]
+    resources: [persistentvolumeclaims, persistentvolumes, namespaces]
+    verbs: [list, watch]
+  - apiGroups: [storage.k8s.io]
+    resources: [storageclasses, csidrivers, csinodes, csistoragecapacities]
+    verbs: [list, watch]
+  - apiGroups: [node.k8s.io]
+    resources: [runtimeclasses]
+    verbs: [list, watch]
+  # Attempts in all namespaces. The agent creates pods only as dry runs, and for Spark drivers
+  # without a Spark operator. Controllers create all others. `patch` gives a gated pod its node and
+  # removes the gate, and a policy forbids anything else.
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [create, deletecollection, get, list, patch, watch]
+  - apiGroups: [""]
+    resources: [pods/log]
+    verbs: [get]
+  # Web pages of attempts: Ray's dashboard and Spark's UI. API servers before 1.35 require only
+  # `get`, later ones both.
+  - apiGroups: [""]
+    resources: [pods/portforward]
+    verbs: [create, get]
+  - apiGroups: [""]
+    resources: [services, configmaps]
+    verbs: [create, delete, get, list]
+  # Keeps other pods out of Ray clusters and Spark applications.
+  - apiGroups: [networking.k8s.io]
+    resources: [networkpolicies]
+    verbs: [create, delete, get, list]
+  # Workload tokens (spec.tokens), and those of Ray clusters. Each is in a Secret that is created, replaced and deleted with
+  # its attempt, only by name: `get`, `list`, `watch` and `patch` would give access to other
+  # Secrets.
+  - apiGroups: [""]
+    resources: [secrets]
+    verbs: [create, delete, update]
+  - apiGroups: [batch]
+    resources: [jobs]
+    verbs: [create, delete, get, list, watch]
+  - apiGroups: [ray.io]
+    resources: [rayjobs]
+    verbs: [create, delete, get, list, watch]
+  # KubeRay creates them. `update` changes the number of workers of elastic workloads.
+  - apiGroups: [ray.io]
+    resources: [rayclusters]
+    verbs: [delete, list, update]
+  - apiGroups: [sparkoperator.k8s.io]
+    resources: [sparkapplications]
+    verbs: [create, delete, get, list, watch]
+  # Checks whether Spark drivers may create their executors.
+  - apiGroups: [authorization.k8s.io]
+    resources: [subjectaccessreviews]
+    verbs: [create]
+  # The reason why a Job has no pods or a pod does not start, and Karpenter's spot interruptions.
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [list]
+  # The reason why a Spark driver gets no more executors.
+  - apiGroups: [""]
+    resources: [resourcequotas]
+    verbs: [list]
+  # The default requests of a namespace take precedence over Tidewater's.
+  - apiGroups: [""]
+    resources: [limitranges]
+    verbs: [list]
+  # Checks whether the priority class of a manifest could evict other jobs.
+  - apiGroups: [scheduling.k8s.io]
+    resources: [priorityclasses]
+    verbs: [list]
+  # Identifies a node by the token of its pod.
+  - apiGroups: [authentication.k8s.io]
+    resources: [tokenreviews]
+    verbs: [create]
+  # Checks that the policies for jobs are installed.
+  - apiGroups: [admissionregistration.k8s.io]
+    resources: [validatingadmissionpolicies, validatingadmissionpolicybindings]
+    verbs: [get]
+  # Creates missing namespaces of workloads. With --keep-namespaces `create` can be removed.
+  - apiGroups: [""]
+    resources: [namespaces]
+    verbs: [{{ if .Values.agent.jobs.createNamespaces }}create, {{ end }}get]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: tidewater-agent
+  labels:
+    {{- include "tidewater.labels" (list . "agent") | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: tidewater-agent
+subjects:
+  - kind: ServiceAccount
+    name: agent
+    namespace: {{ .Release.Namespace | quote }}
+{{- end }}

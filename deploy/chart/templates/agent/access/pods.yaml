@@ -1,0 +1,131 @@
+{{- if .Values.agent.enabled }}
+# What the pods of jobs may request. By default that is what the Pod Security Standard `baseline`
+# allows, and the service accounts `default` and `spark`. The API server enforces it, also for the
+# pods that Spark's drivers create themselves. A platform team allows more for a single namespace:
+#
+# | on the namespace | allows |
+# |---|---|
+# | label tidewater.dev/pods=gpu-training | to lock memory (IPC_LOCK), for training over InfiniBand |
+# | label tidewater.dev/pods=privileged | everything |
+# | annotation tidewater.dev/host-paths=/mnt/nvme,/data | these folders of the node |
+# | annotation tidewater.dev/service-accounts=reader,writer | these service accounts |
+#
+# A kustomization that sets --spark-service-account has to patch that name in both expressions, and
+# in job-accounts.yaml. Both policies outlive a Helm release, as the jobs that they confine do.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: tidewater-pods
+  labels:
+    {{- include "tidewater.labels" (list . "agent") | nindent 4 }}
+  annotations:
+    {{- include "tidewater.keep" . | nindent 4 }}
+spec:
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [""]
+        apiVersions: [v1]
+        operations: [CREATE]
+        resources: [pods]
+  matchConditions:
+    - name: belongs-to-a-job
+      expression: >-
+        object.metadata.?labels[?'tidewater.dev/attempt'].hasValue() ||
+        object.metadata.?labels[?'tidewater.dev/of-job'].hasValue() ||
+        request.userInfo.username == 'system:serviceaccount:' + request.namespace + ':{{ .Values.spark.serviceAccount }}'
+  variables:
+    - name: profile
+      expression: namespaceObject.metadata.?labels[?'tidewater.dev/pods'].orValue('baseline')
+    - name: hostPaths
+      expression: namespaceObject.metadata.?annotations[?'tidewater.dev/host-paths'].orValue('').split(',')
+    - name: accounts
+      expression: >-
+        ['default', '{{ .Values.spark.serviceAccount }}'] +
+        namespaceObject.metadata.?annotations[?'tidewater.dev/service-accounts'].orValue('').split(',')
+    - name: containers
+      expression: object.spec.containers + object.spec.?initContainers.orValue([])
+    - name: capabilities
+      expression: >-
+        ['AUDIT_WRITE', 'CHOWN', 'DAC_OVERRIDE', 'FOWNER', 'FSETID', 'KILL', 'MKNOD', 'NET_BIND_SERVICE', 'SETFCAP',
+        'SETGID', 'SETPCAP', 'SETUID', 'SYS_CHROOT'] + (variables.profile == 'gpu-training' ? ['IPC_LOCK'] : [])
+  validations:
+    - expression: >-
+        !object.spec.?hostNetwork.orValue(false) && !object.spec.?hostPID.orValue(false) &&
+        !object.spec.?hostIPC.orValue(false)
+      messageExpression: >-
+        "jobs in namespace " + request.namespace + " may not use the node's network, processes or IPC
+        (hostNetwork, hostPID, hostIPC), unless it has the label tidewater.dev/pods=privileged"
+      reason: Forbidden
+    - expression: variables.containers.all(c, !c.?securityContext.?privileged.orValue(false))
+      messageExpression: >-
+        "containers of jobs in namespace " + request.namespace + " may not be privileged, unless it has the label
+        tidewater.dev/pods=privileged"
+      reason: Forbidden
+    - expression: >-
+        variables.containers.all(c, c.?securityContext.?capabilities.?add.orValue([]).all(added,
+        added in variables.capabilities))
+      messageExpression: >-
+        "jobs in namespace " + request.namespace + " may not add these capabilities. The label
+        tidewater.dev/pods=gpu-training on the namespace allows IPC_LOCK, and tidewater.dev/pods=privileged all"
+      reason: Forbidden
+    - expression: >-
+        object.spec.?volumes.orValue([]).all(v, !has(v.hostPath) || (!v.hostPath.path.contains('..') &&
+        variables.hostPaths.exists(p, p != '' && (v.hostPath.path == p || v.hostPath.path.startsWith(p + '/')))))
+      messageExpression: >-
+        "jobs in namespace " + request.namespace + " may not use folders of the node (hostPath), except those in its
+        annotation tidewater.dev/host-paths"
+      reason: Forbidden
+    - expression: variables.containers.all(c, c.?ports.orValue([]).all(p, p.?hostPort.orValue(0) == 0))
+      messageExpression: >-
+        "jobs in namespace " + request.namespace + " may not use ports of the node (hostPort), unless it has the label
+        tidewater.dev/pods=privileged"
+      reason: Forbidden
+    # Network policies admit KubeRay by this label.
+    - expression: object.metadata.?labels[?'app.kubernetes.io/component'].orValue('') != 'kuberay-operator'
+      message: pods of jobs may not have the label app.kubernetes.io/component=kuberay-operator
+      reason: Forbidden
+    - expression: object.spec.?serviceAccountName.orValue('default') in variables.accounts
+      messageExpression: >-
+        "jobs in namespace " + request.namespace + " may not use service account " +
+        object.spec.?serviceAccountName.orValue('') + ", unless the namespace's annotation
+        tidewater.dev/service-accounts names it"
+      reason: Forbidden
+    # The rest of `baseline`: nothing may switch off what separates containers from their node.
+    - expression: >-
+        object.spec.?securityContext.?seccompProfile.?type.orValue('') != 'Unconfined' &&
+        object.spec.?securityContext.?appArmorProfile.?type.orValue('') != 'Unconfined' &&
+        !object.spec.?securityContext.?windowsOptions.?hostProcess.orValue(false) &&
+        object.spec.?securityContext.?seLinuxOptions.?type.orValue('') in ['', 'container_t', 'container_init_t',
+        'container_kvm_t', 'container_engine_t'] &&
+        object.spec.?securityContext.?sysctls.orValue([]).all(s, s.name in ['kernel.shm_rmid_forced',
+        'net.ipv4.ip_local_port_range', 'net.ipv4.ip_unprivileged_port_start', 'net.ipv4.tcp_syncookies',
+        'net.ipv4.ping_group_range', 'net.ipv4.ip_local_reserved_ports', 'net.ipv4.tcp_keepalive_time',
+        'net.ipv4.tcp_fin_timeout', 'net.ipv4.tcp_keepalive_intvl', 'net.ipv4.tcp_keepalive_probes']) &&
+        variables.containers.all(c,
+        c.?securityContext.?seccompProfile.?type.orValue('') != 'Unconfined' &&
+        c.?securityContext.?appArmorProfile.?type.orValue('') != 'Unconfined' &&
+        !c.?securityContext.?windowsOptions.?hostProcess.orValue(false) &&
+        c.?securityContext.?procMount.orValue('Default') == 'Default' &&
+        c.?securityContext.?seLinuxOptions.?type.orValue('') in ['', 'container_t', 'container_init_t',
+        'container_kvm_t', 'container_engine_t'])
+      messageExpression: >-
+        "jobs in namespace " + request.namespace + " may not change seccomp, AppArmor, SELinux, /proc or sysctls beyond the
+        Pod Security Standard baseline, unless it has the label tidewater.dev/pods=privileged"
+      reason: Forbidden
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: tidewater-pods
+  labels:
+    {{- include "tidewater.labels" (list . "agent") | nindent 4 }}
+  annotations:
+    {{- include "tidewater.keep" . | nindent 4 }}
+spec:
+  policyName: tidewater-pods
+  validationActions: [Deny]
+  matchResources:
+    namespaceSelector:
+      matchExpressions:
+        - {key: tidewater.dev/pods, operator: NotIn, values: [privileged]}
+{{- end }}

@@ -1,0 +1,24 @@
+{{- if .Values.agent.enabled }}
+# The agent's address for the cluster's nodes, and for the guards of workloads with `failover`.
+apiVersion: v1
+kind: Service
+metadata:
+  name: agent
+  namespace: {{ .Release.Namespace | quote }}
+  labels:
+    {{- include "tidewater.labels" (list . "agent") | nindent 4 }}
+spec:
+  {{- include "tidewater.ipFamilies" . }}
+  selector:
+    app.kubernetes.io/name: tidewater
+    app.kubernetes.io/component: agent
+  ports:
+    - name: nodes
+      port: 7700
+      targetPort: nodes
+      protocol: UDP
+    - name: guards
+      port: 7710
+      targetPort: guards
+      protocol: TCP
+{{- end }}

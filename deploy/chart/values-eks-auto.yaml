@@ -1,0 +1,35 @@
+# Amazon EKS in Auto Mode. In an IPv6 cluster, add values-eks-ipv6.yaml.
+coordinator:
+  # Auto Mode creates no storage class.
+  storage:
+    className: tidewater
+    provisioner: ebs.csi.eks.amazonaws.com
+    parameters: {type: gp3, encrypted: "true"}
+    allowedTopologies:
+      - matchLabelExpressions:
+          - {key: eks.amazonaws.com/compute-type, values: [auto]}
+  outside:
+    loadBalancerClass: eks.amazonaws.com/nlb
+    annotations:
+      service.beta.kubernetes.io/aws-load-balancer-type: external
+      service.beta.kubernetes.io/aws-load-balancer-nlb-target-type: ip
+      # Use `internal` if all clusters can reach this VPC.
+      service.beta.kubernetes.io/aws-load-balancer-scheme: internet-facing
+      # Each load balancer has a single pod, which the addresses of all zones must reach.
+      service.beta.kubernetes.io/aws-load-balancer-attributes: load_balancing.cross_zone.enabled=true
+      # The default check is TCP on the UDP port, which always fails.
+      service.beta.kubernetes.io/aws-load-balancer-healthcheck-protocol: HTTP
+      service.beta.kubernetes.io/aws-load-balancer-healthcheck-port: "7701"
+      service.beta.kubernetes.io/aws-load-balancer-healthcheck-path: /healthz
+    # Narrow these to the load balancers' subnets, or all pods in the VPC can read the metrics.
+    healthCheckRanges: [10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16, 100.64.0.0/10]
+  api:
+    loadBalancer:
+      loadBalancerClass: eks.amazonaws.com/nlb
+      annotations:
+        service.beta.kubernetes.io/aws-load-balancer-type: external
+        service.beta.kubernetes.io/aws-load-balancer-nlb-target-type: ip
+        service.beta.kubernetes.io/aws-load-balancer-scheme: internet-facing
+        service.beta.kubernetes.io/aws-load-balancer-attributes: load_balancing.cross_zone.enabled=true
+node:
+  flavor: bottlerocket

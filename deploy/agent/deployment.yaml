@@ -1,3 +1,4 @@
+# Generated from deploy/chart by deploy/generate. Do not edit.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -21,6 +22,14 @@ spec:
       serviceAccountName: agent
       automountServiceAccountToken: true
       enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile:
+          type: RuntimeDefault
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -31,17 +40,17 @@ spec:
                   matchLabels:
                     app.kubernetes.io/name: tidewater
                     app.kubernetes.io/component: agent
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile:
-          type: RuntimeDefault
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: tidewater
+              app.kubernetes.io/component: agent
       containers:
         - name: agent
-          image: localhost/tidewater:0.3.0
+          image: "localhost/tidewater:0.3.0"
           imagePullPolicy: IfNotPresent
           args:
             - agent
@@ -50,37 +59,38 @@ spec:
             - --fleet=/settings/fleet.toml
             - --data-dir=/data
             - --identity=/identity
-            - --listen-nodes=0.0.0.0:7700
-            - --listen-guards=0.0.0.0:7710
+            - --listen-nodes=[::]:7700
+            - --listen-guards=[::]:7710
             - --guard-address=agent.tidewater.svc:7710
             - --guard-image=localhost/tidewater:0.3.0
             - --node-account=tidewater-nodes/node
             - --coordinator=1=$(COORDINATOR_1)
             - --coordinator=2=$(COORDINATOR_2)
             - --coordinator=3=$(COORDINATOR_3)
+            - --probes=[::]:7701
           env:
             - name: CLUSTER
               valueFrom:
                 configMapKeyRef:
-                  name: agent
+                  name: "agent"
                   key: cluster
             - name: COORDINATOR_1
               valueFrom:
                 configMapKeyRef:
-                  name: agent
+                  name: "agent"
                   key: coordinator-1
             - name: COORDINATOR_2
               valueFrom:
                 configMapKeyRef:
-                  name: agent
+                  name: "agent"
                   key: coordinator-2
             - name: COORDINATOR_3
               valueFrom:
                 configMapKeyRef:
-                  name: agent
+                  name: "agent"
                   key: coordinator-3
             - name: RUST_LOG
-              value: info
+              value: "info"
           ports:
             - name: nodes
               containerPort: 7700
@@ -88,12 +98,30 @@ spec:
             - name: guards
               containerPort: 7710
               protocol: TCP
+            - name: probes
+              containerPort: 7701
+          # Guards end their jobs if they can't reach a ready agent. So the probes are patient, and
+          # don't depend on the coordinators.
+          readinessProbe:
+            httpGet:
+              path: /readyz
+              port: probes
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 30
+          livenessProbe:
+            httpGet:
+              path: /healthz
+              port: probes
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
           resources:
+            limits:
+              memory: 1Gi
             requests:
               cpu: 100m
               memory: 256Mi
-            limits:
-              memory: 1Gi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -106,6 +134,7 @@ spec:
             - name: identity
               mountPath: /identity
               readOnly: true
+            # The whole folder, because the kubelet does not update a file that is mounted with subPath.
             - name: settings
               mountPath: /settings
               readOnly: true
@@ -117,11 +146,11 @@ spec:
             sizeLimit: 10Gi
         - name: identity
           secret:
-            secretName: agent-identity
+            secretName: "agent-identity"
             defaultMode: 0440
         - name: settings
           configMap:
-            name: agent
+            name: "agent"
             items:
               - key: fleet.toml
                 path: fleet.toml

@@ -1,3 +1,4 @@
+# Generated from deploy/chart by deploy/generate. Do not edit.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -17,7 +18,7 @@ spec:
     - from:
         - namespaceSelector:
             matchLabels:
-              kubernetes.io/metadata.name: tidewater-nodes
+              kubernetes.io/metadata.name: "tidewater-nodes"
           podSelector:
             matchLabels:
               app.kubernetes.io/name: tidewater

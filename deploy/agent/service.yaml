@@ -1,3 +1,4 @@
+# Generated from deploy/chart by deploy/generate. Do not edit.
 # The agent's address for the cluster's nodes, and for the guards of workloads with `failover`.
 apiVersion: v1
 kind: Service

@@ -1,3 +1,4 @@
+# Generated from deploy/chart by deploy/generate. Do not edit.
 # DNS names of the replicas. They exist before the replicas are ready, because these must connect to
 # each other to become ready.
 apiVersion: v1

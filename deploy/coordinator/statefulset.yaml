@@ -1,3 +1,4 @@
+# Generated from deploy/chart by deploy/generate. Do not edit.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -44,18 +45,26 @@ spec:
                   matchLabels:
                     app.kubernetes.io/name: tidewater
                     app.kubernetes.io/component: coordinator
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: tidewater
+              app.kubernetes.io/component: coordinator
       containers:
         - name: coordinator
-          image: localhost/tidewater:0.3.0
+          image: "localhost/tidewater:0.3.0"
           imagePullPolicy: IfNotPresent
           args:
             - coordinator
             - --data-dir=/data
             - --identity=/identity
-            - --listen=0.0.0.0:7600
-            - --http=0.0.0.0:7700
+            - --listen=[::]:7600
+            - --http=[::]:7700
             - --access-if-exists=/access/access.yaml
-            - --probes=0.0.0.0:7701
+            - --probes=[::]:7701
             - --peer=1=coordinator-1.coordinators:7600
             - --peer=2=coordinator-2.coordinators:7600
             - --peer=3=coordinator-3.coordinators:7600
@@ -65,10 +74,10 @@ spec:
                 fieldRef:
                   fieldPath: metadata.name
             - name: RUST_LOG
-              value: info
+              value: "info"
             # The image has no CAs for the issuers' certificates.
             - name: SSL_CERT_FILE
-              value: /access/roots.crt
+              value: "/access/roots.crt"
           ports:
             - name: quic
               containerPort: 7600
@@ -99,11 +108,11 @@ spec:
             periodSeconds: 2
             failureThreshold: 150
           resources:
+            limits:
+              memory: 4Gi
             requests:
               cpu: 250m
               memory: 256Mi
-            limits:
-              memory: 4Gi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -125,7 +134,7 @@ spec:
         # It is optional, so that an upgrade does not turn sign-in on. Once it was on, replicas need it.
         - name: access
           secret:
-            secretName: coordinator-access
+            secretName: "coordinator-access"
             optional: true
             defaultMode: 0440
         - name: identities
@@ -133,38 +142,38 @@ spec:
             defaultMode: 0440
             sources:
               - secret:
-                  name: coordinator-1
+                  name: "coordinator-1"
                   items:
                     - {key: ca.pem, path: coordinator-1/ca.pem}
                     - {key: cert.pem, path: coordinator-1/cert.pem}
                     - {key: key.pem, path: coordinator-1/key.pem}
               - secret:
-                  name: coordinator-2
+                  name: "coordinator-2"
                   items:
                     - {key: ca.pem, path: coordinator-2/ca.pem}
                     - {key: cert.pem, path: coordinator-2/cert.pem}
                     - {key: key.pem, path: coordinator-2/key.pem}
               - secret:
-                  name: coordinator-3
+                  name: "coordinator-3"
                   items:
                     - {key: ca.pem, path: coordinator-3/ca.pem}
                     - {key: cert.pem, path: coordinator-3/cert.pem}
                     - {key: key.pem, path: coordinator-3/key.pem}
               # The issuers renew all certificates. Identities of 0.1.0 have none, of which replicas warn.
               - secret:
-                  name: coordinator-1
+                  name: "coordinator-1"
                   optional: true
                   items:
                     - {key: issuer.pem, path: coordinator-1/issuer.pem}
                     - {key: issuer.key, path: coordinator-1/issuer.key}
               - secret:
-                  name: coordinator-2
+                  name: "coordinator-2"
                   optional: true
                   items:
                     - {key: issuer.pem, path: coordinator-2/issuer.pem}
                     - {key: issuer.key, path: coordinator-2/issuer.key}
               - secret:
-                  name: coordinator-3
+                  name: "coordinator-3"
                   optional: true
                   items:
                     - {key: issuer.pem, path: coordinator-3/issuer.pem}

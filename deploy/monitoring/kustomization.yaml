@@ -1,7 +1,8 @@
-# For clusters with the Prometheus operator. Others reject the ServiceMonitor.
+# For clusters with the Prometheus operator. Others reject the monitors.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: tidewater
 resources:
   - servicemonitor.yaml
+  - podmonitor.yaml
   - network.yaml

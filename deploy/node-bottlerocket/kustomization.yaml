@@ -5,17 +5,4 @@ kind: Kustomization
 resources:
   - ../node
 patches:
-  - patch: |
-      apiVersion: apps/v1
-      kind: DaemonSet
-      metadata:
-        name: node
-        namespace: tidewater-nodes
-      spec:
-        template:
-          spec:
-            containers:
-              - name: node
-                securityContext:
-                  privileged: true
-                  allowPrivilegeEscalation: true
+  - path: daemonset.yaml

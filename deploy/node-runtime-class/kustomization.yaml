@@ -5,13 +5,4 @@ kind: Kustomization
 resources:
   - ../node
 patches:
-  - patch: |
-      apiVersion: apps/v1
-      kind: DaemonSet
-      metadata:
-        name: node
-        namespace: tidewater-nodes
-      spec:
-        template:
-          spec:
-            runtimeClassName: nvidia
+  - path: daemonset.yaml

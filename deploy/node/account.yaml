@@ -1,3 +1,4 @@
+# Generated from deploy/chart by deploy/generate. Do not edit.
 # This account has no rights. The tokens of its pods only authenticate them to the agent.
 apiVersion: v1
 kind: ServiceAccount

@@ -1,3 +1,4 @@
+# Generated from deploy/chart by deploy/generate. Do not edit.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -24,8 +25,13 @@ spec:
       serviceAccountName: node
       automountServiceAccountToken: false
       enableServiceLinks: false
+      tolerations:
+      - key: nvidia.com/gpu
+        operator: Exists
+      - effect: NoSchedule
+        operator: Exists
       # Where NVIDIA's container runtime is the default, as on EKS and AKS, it adds the library and the
-      # devices to the container, without a host path or privileges. The folders ../node-* cover
+      # devices to the container, without a host path or privileges. Other flavors cover
       # other nodes. A pod that gets no library keeps running, and Kubernetes' count of GPUs applies.
       affinity:
         nodeAffinity:
@@ -62,12 +68,6 @@ spec:
                       g6e.12xlarge, g6e.24xlarge, g6e.48xlarge, g7e.2xlarge, g7e.4xlarge, g7e.8xlarge,
                       g7e.12xlarge, g7e.24xlarge, g7e.48xlarge
                     ]
-      # GPUs are measured whichever jobs their node is kept for.
-      tolerations:
-        - key: nvidia.com/gpu
-          operator: Exists
-        - effect: NoSchedule
-          operator: Exists
       # Only root can access the kubelet's socket and its folder. The container runs as root without
       # capabilities, so it can open files of root, but change nothing.
       securityContext:
@@ -77,7 +77,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: node
-          image: localhost/tidewater:0.3.0
+          image: "localhost/tidewater:0.3.0"
           imagePullPolicy: IfNotPresent
           args:
             - node
@@ -94,28 +94,28 @@ spec:
             - name: CLUSTER
               valueFrom:
                 configMapKeyRef:
-                  name: node
+                  name: "node"
                   key: cluster
             - name: NODE_NAME
               valueFrom:
                 fieldRef:
                   fieldPath: spec.nodeName
             - name: NVIDIA_VISIBLE_DEVICES
-              value: all
+              value: "all"
             - name: NVIDIA_DRIVER_CAPABILITIES
-              value: utility
+              value: "utility"
             # The folder in which that runtime puts the library. The runtime can't register it in
             # the read-only file system.
             - name: LD_LIBRARY_PATH
-              value: /usr/lib/x86_64-linux-gnu:/usr/lib/aarch64-linux-gnu:/usr/lib64
+              value: "/usr/lib/x86_64-linux-gnu:/usr/lib/aarch64-linux-gnu:/usr/lib64"
             - name: RUST_LOG
-              value: info
+              value: "info"
           resources:
+            limits:
+              memory: 256Mi
             requests:
               cpu: 20m
               memory: 64Mi
-            limits:
-              memory: 256Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -143,11 +143,11 @@ spec:
                   expirationSeconds: 3600
         - name: settings
           configMap:
-            name: node
+            name: "node"
             items:
               - key: ca.pem
                 path: ca.pem
         - name: pod-resources
           hostPath:
-            path: /var/lib/kubelet/pod-resources
+            path: "/var/lib/kubelet/pod-resources"
             type: Directory

@@ -1,3 +1,4 @@
+# Generated from deploy/chart by deploy/generate. Do not edit.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -116,4 +117,4 @@ roleRef:
 subjects:
   - kind: ServiceAccount
     name: agent
-    namespace: tidewater
+    namespace: "tidewater"

@@ -1,3 +1,4 @@
+# Generated from deploy/chart by deploy/generate. Do not edit.
 # A job with a service account could escape `tidewater-pods`: the pods of its Deployment are created by
 # Kubernetes' controller, and have whatever labels it likes. So what the accounts of jobs create must have a
 # label by which that policy knows it. They are `spark`, those in the namespace's annotation
@@ -9,6 +10,10 @@ metadata:
   labels:
     app.kubernetes.io/name: tidewater
     app.kubernetes.io/component: agent
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Delete=false,Prune=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   matchConstraints:
     resourceRules:
@@ -67,6 +72,10 @@ metadata:
   labels:
     app.kubernetes.io/name: tidewater
     app.kubernetes.io/component: agent
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Delete=false,Prune=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   policyName: tidewater-job-accounts
   validationActions: [Deny]

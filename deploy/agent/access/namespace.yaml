@@ -1,3 +1,4 @@
+# Generated from deploy/chart by deploy/generate. Do not edit.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -30,4 +31,4 @@ roleRef:
 subjects:
   - kind: ServiceAccount
     name: agent
-    namespace: tidewater
+    namespace: "tidewater"

@@ -1,3 +1,4 @@
+# Generated from deploy/chart by deploy/generate. Do not edit.
 # What the pods of jobs may request. By default that is what the Pod Security Standard `baseline`
 # allows, and the service accounts `default` and `spark`. The API server enforces it, also for the
 # pods that Spark's drivers create themselves. A platform team allows more for a single namespace:
@@ -9,8 +10,8 @@
 # | annotation tidewater.dev/host-paths=/mnt/nvme,/data | these folders of the node |
 # | annotation tidewater.dev/service-accounts=reader,writer | these service accounts |
 #
-# If the agent has another --spark-service-account, patch its name in both expressions, and in
-# job-accounts.yaml.
+# A kustomization that sets --spark-service-account has to patch that name in both expressions, and
+# in job-accounts.yaml. Both policies outlive a Helm release, as the jobs that they confine do.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -18,6 +19,10 @@ metadata:
   labels:
     app.kubernetes.io/name: tidewater
     app.kubernetes.io/component: agent
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Delete=false,Prune=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   matchConstraints:
     resourceRules:
@@ -118,6 +123,10 @@ metadata:
   labels:
     app.kubernetes.io/name: tidewater
     app.kubernetes.io/component: agent
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Delete=false,Prune=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   policyName: tidewater-pods
   validationActions: [Deny]

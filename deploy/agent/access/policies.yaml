@@ -1,8 +1,9 @@
+# Generated from deploy/chart by deploy/generate. Do not edit.
 # What the agent must not do, although rights can't exclude it: run jobs in the namespaces of a
 # control plane, whose keys and service accounts a job there could use, and change the Secrets of
 # others. The API server enforces it, so it holds even for someone with the agent's token. The names
-# of the agent's service account and of Tidewater's namespaces are part of the expressions: if yours
-# differ, patch them.
+# of the agent's service account and of Tidewater's namespaces are part of the expressions: a
+# kustomization that changes them has to patch these too.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -41,17 +42,6 @@ spec:
       reason: Forbidden
 ---
 apiVersion: admissionregistration.k8s.io/v1
-kind: ValidatingAdmissionPolicyBinding
-metadata:
-  name: tidewater-agent-namespaces
-  labels:
-    app.kubernetes.io/name: tidewater
-    app.kubernetes.io/component: agent
-spec:
-  policyName: tidewater-agent-namespaces
-  validationActions: [Deny]
----
-apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
   name: tidewater-agent-secrets
@@ -80,17 +70,6 @@ spec:
         'tidewater.dev/attempt' in secret.metadata.labels)
       message: the agent may only create, replace and delete the Secrets of its attempts
       reason: Forbidden
----
-apiVersion: admissionregistration.k8s.io/v1
-kind: ValidatingAdmissionPolicyBinding
-metadata:
-  name: tidewater-agent-secrets
-  labels:
-    app.kubernetes.io/name: tidewater
-    app.kubernetes.io/component: agent
-spec:
-  policyName: tidewater-agent-secrets
-  validationActions: [Deny]
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
@@ -131,6 +110,28 @@ spec:
         object.metadata.?finalizers == oldObject.metadata.?finalizers
       message: the agent may only give a pod its node and remove its own scheduling gate
       reason: Forbidden
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: tidewater-agent-namespaces
+  labels:
+    app.kubernetes.io/name: tidewater
+    app.kubernetes.io/component: agent
+spec:
+  policyName: tidewater-agent-namespaces
+  validationActions: [Deny]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: tidewater-agent-secrets
+  labels:
+    app.kubernetes.io/name: tidewater
+    app.kubernetes.io/component: agent
+spec:
+  policyName: tidewater-agent-secrets
+  validationActions: [Deny]
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

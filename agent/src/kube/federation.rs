@@ -3,18 +3,14 @@
 
 use std::fmt;
 
-use protocol::quic::{Credentials, TlsError};
-use rustls::RootCertStore;
+use protocol::quic::{Credentials, TlsError, federation_of};
 use serde::Serialize;
 
 /// The label of objects, and the annotation of Leases, with the federation that they belong to.
 pub const FEDERATION: &str = "tidewater.dev/federation";
 
-/// The bytes of the hash in an identifier.
-const BYTES: usize = 10;
-
-/// Identifies a federation by the public key of its CA. That stays the same when certificates are
-/// renewed and when coordinators are restored.
+/// Identifies a federation by the public key of its first CA. That stays the same when certificates
+/// are renewed, when the CA is replaced, and when coordinators are restored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[serde(transparent)]
 pub struct FederationId(String);
@@ -22,11 +18,7 @@ pub struct FederationId(String);
 impl FederationId {
     /// Returns the federation that issued these credentials.
     pub fn of(credentials: &Credentials) -> Result<Self, TlsError> {
-        let mut roots = RootCertStore::empty();
-        roots.add(credentials.ca.clone()).map_err(|error| TlsError::Setup(format!("the CA's certificate: {error}")))?;
-        let key = roots.roots.first().map(|root| root.subject_public_key_info.as_ref()).unwrap_or_default();
-        let hash = ring::digest::digest(&ring::digest::SHA256, key);
-        Ok(Self(hash.as_ref()[..BYTES].iter().map(|byte| format!("{byte:02x}")).collect()))
+        federation_of(&credentials.ca).map(Self)
     }
 
     /// Returns the text of labels and annotations.
@@ -71,6 +63,6 @@ mod tests {
         let federation = FederationId::of(&first).unwrap();
         assert_eq!(federation, FederationId::of(&renewed).unwrap());
         assert_ne!(federation, FederationId::of(&credentials(&two)).unwrap());
-        assert_eq!(federation.as_str().len(), 2 * BYTES, "a label has 63 characters at most");
+        assert_eq!(federation.as_str().len(), 20, "a label has 63 characters at most");
     }
 }

@@ -15,8 +15,8 @@ use protocol::identity::{CertificateNotice, Identity};
 use protocol::ids::{ClusterName, NodeName};
 use protocol::node::{NodeClosed, NodeFrame, NodeOrder, NodeToken};
 use protocol::quic::{
-    Address, ConnectFailed, Credentials, IdentityError, NODE_ALPN, TlsError, agent_server_name, client_config,
-    client_config_without_certificate, next_notice, read_ca, read_known_frame, write_frame,
+    Address, ConnectFailed, Credentials, IdentityError, NODE_ALPN, TlsError, agent_server_name,
+    anonymous_client_config, client_config, next_notice, read_cas, read_known_frame, write_frame,
 };
 use quinn::{ClientConfig, Connection, ConnectionError, Endpoint, RecvStream, SendStream, TransportErrorCode};
 use tokio::sync::mpsc;
@@ -117,7 +117,7 @@ impl NodeLink {
     /// Creates a connection that authenticates with a token. The token file need not exist yet.
     pub fn with_token(pass: PodCredentials, agent: Address) -> Result<Self, NodeLinkError> {
         let PodCredentials { cluster, node, token, ca } = pass;
-        let tls = client_config_without_certificate(&read_ca(&ca)?, NODE_ALPN)?;
+        let tls = anonymous_client_config(&read_cas(&ca)?, NODE_ALPN)?;
         Ok(Self { cluster, node, tls, agent, proof: Proof::Token(token) })
     }
 

@@ -8,25 +8,28 @@ use std::time::SystemTime;
 
 use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;
-use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
+use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::TlsError;
 use super::identity::{Holder, IdentityError};
-use super::tls::{bad_file, provider, roots, setup};
+use super::tls::{bad_file, provider, setup};
+use super::trust::{self, is_issued_by, read_cas, read_certificates};
 use crate::identity::Identity;
 
 /// The file with the certificate in the folder of an identity.
 const CERTIFICATE_FILE: &str = "cert.pem";
+const KEY_FILE: &str = "key.pem";
 
 /// A certificate with its key, and the CA that must have signed the other end's certificate. Clones
 /// share the certificate.
 #[derive(Debug, Clone)]
 pub struct Credentials {
-    /// The CA's certificate.
+    /// The CA's certificate; the older one while it is being replaced.
     pub ca: CertificateDer<'static>,
+    successors: Vec<CertificateDer<'static>>,
     own: Arc<OwnCertificate>,
 }
 
@@ -50,15 +53,12 @@ impl Credentials {
 
     /// Reads `ca.pem`, `cert.pem` and `key.pem` from a folder.
     pub fn load(folder: &Path) -> Result<Self, TlsError> {
-        let (ca, cert, key) = (folder.join("ca.pem"), folder.join(CERTIFICATE_FILE), folder.join("key.pem"));
-        let chain = CertificateDer::pem_file_iter(&cert).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-        let chain = chain.map_err(|e| bad_file(&cert, e))?;
-        if chain.is_empty() {
-            return Err(bad_file(&cert, rustls_pki_types::pem::Error::NoItemsFound));
-        }
-        let ca = CertificateDer::from_pem_file(&ca).map_err(|e| bad_file(&ca, e))?;
+        let chain = read_certificates(&folder.join(CERTIFICATE_FILE))?;
+        let mut successors = read_cas(&folder.join("ca.pem"))?;
+        let ca = successors.remove(0);
+        let key = folder.join(KEY_FILE);
         let key = PrivateKeyDer::from_pem_file(&key).map_err(|e| bad_file(&key, e))?;
-        Self::from_folder(ca, chain, key, Some(folder.to_owned()))
+        Ok(Self { successors, ..Self::from_folder(ca, chain, key, Some(folder.to_owned()))? })
     }
 
     fn from_folder(
@@ -68,7 +68,22 @@ impl Credentials {
         folder: Option<PathBuf>,
     ) -> Result<Self, TlsError> {
         let current = CertifiedKey::from_der(chain, key.clone_key(), &provider()).map_err(setup)?;
-        Ok(Self { ca, own: Arc::new(OwnCertificate { key, folder, current: RwLock::new(Arc::new(current)) }) })
+        Ok(Self {
+            ca,
+            successors: Vec::new(),
+            own: Arc::new(OwnCertificate { key, folder, current: RwLock::new(Arc::new(current)) }),
+        })
+    }
+
+    /// Returns all trusted CAs.
+    pub fn cas(&self) -> Vec<CertificateDer<'static>> {
+        std::iter::once(&self.ca).chain(&self.successors).cloned().collect()
+    }
+
+    /// Returns whether a verified certificate comes from the same CA as this one.
+    pub fn shares_ca_with(&self, chain: &[CertificateDer<'_>]) -> bool {
+        let own = self.chain();
+        self.successors.is_empty() || self.cas().iter().any(|ca| is_issued_by(&own, ca) && is_issued_by(chain, ca))
     }
 
     /// Returns what the certificate says of its holder.
@@ -110,15 +125,10 @@ impl Credentials {
         Ok(true)
     }
 
-    /// Checks that the CA issued a certificate, or one of the issuers that follow it, and that it is
+    /// Checks that a trusted CA issued a certificate, or one of the issuers that follow it, and that it is
     /// valid now.
     pub fn verify(&self, chain: &[CertificateDer<'_>]) -> Result<(), TlsError> {
-        let (certificate, issuers) = chain.split_first().ok_or_else(|| setup("there is no certificate"))?;
-        let verifier = WebPkiClientVerifier::builder_with_provider(roots(&self.ca)?, provider()).build();
-        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        let verified =
-            verifier.map_err(setup)?.verify_client_cert(certificate, issuers, UnixTime::since_unix_epoch(now));
-        verified.map(drop).map_err(setup)
+        trust::verify(chain, &self.cas(), SystemTime::now().into())
     }
 
     /// Writes a renewed certificate to the folder from which these credentials were read, for the next
@@ -128,6 +138,10 @@ impl Credentials {
     /// Fails if the folder can't be written to.
     pub fn save(&self, pem: &str) -> std::io::Result<()> {
         let Some(folder) = &self.own.folder else { return Ok(()) };
+        // The folder may already have the identity for the next start, whose certificate must stay.
+        if PrivateKeyDer::from_pem_file(folder.join(KEY_FILE)).is_ok_and(|key| key != self.own.key) {
+            return Ok(());
+        }
         let half = folder.join("cert.pem.half");
         let mut file = std::fs::File::create(&half)?;
         file.write_all(pem.as_bytes()).and_then(|()| file.sync_all())?;

@@ -1,4 +1,4 @@
-//! Code that both ends of a QUIC link share: mutual TLS with one CA, identities in certificates,
+//! Code that both ends of a QUIC link share: mutual TLS with the federation's CA, identities in certificates,
 //! and frames on streams.
 //!
 //! This is the only module of the crate that uses sockets. It requires the feature `quic`, which
@@ -14,6 +14,7 @@ mod notices;
 mod restart;
 mod stream;
 mod tls;
+mod trust;
 
 pub use crate::relay::relay;
 pub use address::{Address, AddressError};
@@ -29,5 +30,7 @@ pub use restart::endpoint_config;
 pub use stream::BytesBothWays;
 pub use tls::{
     AGENT_ALPN, COORDINATOR_ALPNS, NODE_ALPN, PACKED_AGENT_ALPN, PEER_ALPN, TlsError, Visitors, agent_config,
-    client_config, client_config_without_certificate, node_server_config, read_ca, server_config, transport, welcome,
+    anonymous_client_config, client_config, client_config_without_certificate, node_server_config, read_ca,
+    server_config, transport, welcome,
 };
+pub use trust::{FEDERATION_PREFIX, federation_of, is_issued_by, read_cas, read_certificates};

@@ -1,4 +1,4 @@
-//! Mutual TLS 1.3 with one CA, and the QUIC settings. The crypto provider (ring) is passed
+//! Mutual TLS 1.3 with the federation's CA, and the QUIC settings. The crypto provider (ring) is passed
 //! explicitly, never installed globally.
 
 use std::path::Path;
@@ -66,9 +66,11 @@ pub(super) fn bad_file(file: &Path, cause: rustls_pki_types::pem::Error) -> TlsE
     TlsError::File { file: file.display().to_string(), cause: cause.to_string() }
 }
 
-pub(super) fn roots(ca: &CertificateDer<'static>) -> Result<Arc<RootCertStore>, TlsError> {
+pub(super) fn roots(cas: &[CertificateDer<'static>]) -> Result<Arc<RootCertStore>, TlsError> {
     let mut roots = RootCertStore::empty();
-    roots.add(ca.clone()).map_err(|e| TlsError::Setup(format!("the CA's certificate: {e}")))?;
+    for ca in cas {
+        roots.add(ca.clone()).map_err(|e| TlsError::Setup(format!("the CA's certificate: {e}")))?;
+    }
     Ok(Arc::new(roots))
 }
 
@@ -136,7 +138,7 @@ fn server(
     transport: TransportConfig,
 ) -> Result<ServerConfig, TlsError> {
     let provider = provider();
-    let verifier = WebPkiClientVerifier::builder_with_provider(roots(&credentials.ca)?, provider.clone());
+    let verifier = WebPkiClientVerifier::builder_with_provider(roots(&credentials.cas())?, provider.clone());
     let verifier = match visitors {
         Visitors::Certified => verifier,
         Visitors::Anybody => verifier.allow_unauthenticated(),
@@ -167,13 +169,18 @@ pub fn agent_config(credentials: &Credentials) -> Result<ClientConfig, TlsError>
 }
 
 fn certified_client(credentials: &Credentials, alpns: &[&[u8]]) -> Result<ClientConfig, TlsError> {
-    client(client_of(&credentials.ca)?.with_client_cert_resolver(credentials.for_clients()), alpns)
+    client(client_of(&credentials.cas())?.with_client_cert_resolver(credentials.for_clients()), alpns)
 }
 
 /// Returns the configuration of a client without a certificate. It accepts servers with a
 /// certificate of this CA.
 pub fn client_config_without_certificate(ca: &CertificateDer<'static>, alpn: &[u8]) -> Result<ClientConfig, TlsError> {
-    client(client_of(ca)?.with_no_client_auth(), &[alpn])
+    anonymous_client_config(std::slice::from_ref(ca), alpn)
+}
+
+/// Like [`client_config_without_certificate`], for servers with a certificate of any of these CAs.
+pub fn anonymous_client_config(cas: &[CertificateDer<'static>], alpn: &[u8]) -> Result<ClientConfig, TlsError> {
+    client(client_of(cas)?.with_no_client_auth(), &[alpn])
 }
 
 /// Reads the certificate of a CA.
@@ -182,11 +189,11 @@ pub fn read_ca(file: &Path) -> Result<CertificateDer<'static>, TlsError> {
 }
 
 fn client_of(
-    ca: &CertificateDer<'static>,
+    cas: &[CertificateDer<'static>],
 ) -> Result<rustls::ConfigBuilder<rustls::ClientConfig, WantsClientCert>, TlsError> {
     let tls = rustls::ClientConfig::builder_with_provider(provider());
     let tls = tls.with_protocol_versions(&[&rustls::version::TLS13]).map_err(setup)?;
-    Ok(tls.with_root_certificates(roots(ca)?))
+    Ok(tls.with_root_certificates(roots(cas)?))
 }
 
 fn client(mut tls: rustls::ClientConfig, alpns: &[&[u8]]) -> Result<ClientConfig, TlsError> {

@@ -49,6 +49,9 @@ pub struct ReplicaStatus {
     /// part.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub awaits: Vec<ReplicaId>,
+    /// True if it awaits them because it was the only replica until now.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_inviting: bool,
     /// The last entry in the latest snapshot.
     pub snapshot: LogIndex,
     /// True if another snapshot is being made.

@@ -24,7 +24,7 @@ use crate::shutdown::ShutdownSignal;
 /// Runs a replica of the control plane. A coordinator has one or three replicas.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The number of this replica, from 1; a replica that lost its disk needs a new one [default:
+    /// The number of this replica, from 1; it stays the same when its disk is replaced [default:
     /// the one in its certificate]
     #[arg(long)]
     pub id: Option<u64>,

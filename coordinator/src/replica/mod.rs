@@ -11,6 +11,7 @@ mod clock;
 mod commit;
 mod fleet_events;
 mod forwards;
+mod handover;
 mod limits;
 mod peer;
 #[cfg(feature = "planted")]
@@ -301,6 +302,7 @@ pub struct Replica {
     told: Confirmation,
     /// The tick at which each of the other replicas last announced its release.
     announced_at: BTreeMap<ReplicaId, u64>,
+    handover: Option<handover::PendingHandover>,
     last_snapshot: LogIndex,
     /// By how many the commands since the last snapshot exceed their entries.
     extra_commands: u64,
@@ -343,6 +345,7 @@ impl Replica {
                 committed: state.applied,
                 voters,
                 awaits: driver.awaits(),
+                is_inviting: driver.is_inviting(),
                 snapshot: last_snapshot,
                 snapshot_pending: false,
                 clock_ahead_ms: 0,
@@ -369,6 +372,7 @@ impl Replica {
             clock: LogClock::default(),
             told: Confirmation::default(),
             announced_at: BTreeMap::new(),
+            handover: None,
             last_snapshot,
             extra_commands: 0,
             snapshot_at: None,
@@ -460,6 +464,7 @@ impl Replica {
         self.request_peer_states();
         self.announce_release();
         self.announce_confirmation();
+        self.announce_agents();
         self.begin_term(now);
         self.expire(now);
         let mut actions = self.sessions.reject_removed(&self.state);

@@ -2,7 +2,7 @@
 
 use engine::Level;
 use engine::commands::Command;
-use protocol::ids::{ReplicaId, Term, UnixMs};
+use protocol::ids::{ClusterName, ReplicaId, Term, UnixMs};
 use record::Record;
 
 use super::releases::ANNOUNCEMENT_TICKS;
@@ -75,6 +75,18 @@ pub enum PeerFrame {
     },
     /// The date of the sender's machine.
     Date(UnixMs),
+    /// A replica that was the only one asks the receiver to become a voter.
+    Invite {
+        /// The inviting run of the process.
+        boot: u64,
+    },
+    /// The response to `Invite` of a replica with an unused disk.
+    Accept {
+        /// The inviting run.
+        boot: u64,
+    },
+    /// The clusters whose agents are connected to the sender, which was once the only replica.
+    Agents(Vec<ClusterName>),
 }
 
 protocol::limits! {
@@ -100,7 +112,13 @@ impl Replica {
                 self.driver.receive_peer_state(from, word).map_err(driver::DriverError::from)?;
                 self.status.awaits = self.driver.awaits();
             }
-            PeerFrame::Met { .. } => {}
+            PeerFrame::Invite { boot } => {
+                let accepts = self.driver.receive_invitation();
+                self.outputs.extend(accepts.then_some(super::Output::Peer(from, PeerFrame::Accept { boot })));
+            }
+            PeerFrame::Accept { boot } if boot == self.settings.boot => self.driver.receive_acceptance(from)?,
+            PeerFrame::Met { .. } | PeerFrame::Accept { .. } => {}
+            PeerFrame::Agents(clusters) => self.receive_agents(from, &clusters),
             PeerFrame::Runs(release) => self.receive_release(from, release),
             PeerFrame::Date(date) => self.clock.receive(from, date),
             PeerFrame::Copying(message) => self.driver.receive_copy_message(from, message)?,
@@ -136,18 +154,21 @@ impl Replica {
     }
 
     /// Requests what this replica must know before it takes part: the term and log position of all
-    /// others if its disk is new, or else what it once confirmed to them. Requests are repeated,
-    /// because a replica may be down or still have an empty log.
+    /// others if its disk is new, their acceptance if it was the only one, or else what it once confirmed
+    /// to them. Requests are repeated, because a replica may be down or still have an empty log.
     pub(super) fn request_peer_states(&mut self) {
         self.ticks += 1;
         self.status.awaits = self.driver.awaits();
+        self.status.is_inviting = self.driver.is_inviting();
         let checks_disk = self.driver.is_checking_disk();
         if (self.status.awaits.is_empty() && !checks_disk) || self.ticks % REQUEST_TICKS != 1 {
             return;
         }
         let (me, boot) = (self.settings.id, self.settings.boot);
         let others = self.status.voters.iter().copied().filter(|voter| *voter != me);
-        self.outputs.extend(others.map(|peer| super::Output::Peer(peer, PeerFrame::Meet { boot, checks_disk })));
+        let request =
+            if self.status.is_inviting { PeerFrame::Invite { boot } } else { PeerFrame::Meet { boot, checks_disk } };
+        self.outputs.extend(others.map(|peer| super::Output::Peer(peer, request.clone())));
     }
 }
 

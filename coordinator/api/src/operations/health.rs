@@ -54,11 +54,16 @@ fn conditions(status: Option<&ReplicaStatus>) -> Vec<(bool, String)> {
     let behind = status.committed.0.saturating_sub(status.applied.0);
     if !status.awaits.is_empty() {
         let awaits: Vec<String> = status.awaits.iter().map(ToString::to_string).collect();
-        let text = format!(
-            "disk: it is new or older than it was, and replica {} joins once it has heard from {}",
-            status.id,
-            awaits.join(" and ")
-        );
+        let awaits = awaits.join(" and ");
+        let id = status.id;
+        let text = if status.is_inviting {
+            format!(
+                "peers: replica {id} was the only one, and waits for {awaits} to start without data. If they have data, \
+                 see docs/tasks/replicas.md"
+            )
+        } else {
+            format!("disk: it is new or older than it was, and replica {id} joins once it has heard from {awaits}")
+        };
         return vec![(false, text)];
     }
     vec![
@@ -107,6 +112,7 @@ mod tests {
             committed: LogIndex(committed),
             voters: vec![ReplicaId(1)],
             awaits: vec![],
+            is_inviting: false,
             snapshot: LogIndex(0),
             snapshot_pending: false,
             clock_ahead_ms: 0,

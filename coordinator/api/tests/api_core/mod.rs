@@ -266,6 +266,7 @@ fn status(state: &State, switches: &Switches) -> ReplicaStatus {
         committed: state.applied,
         voters: vec![ReplicaId(1), ReplicaId(2), ReplicaId(3)],
         awaits: vec![],
+        is_inviting: false,
         snapshot: LogIndex(0),
         snapshot_pending: false,
         clock_ahead_ms: 0,

@@ -177,6 +177,7 @@ fn core(mut state: State, now: Arc<Mutex<UnixMs>>) -> Handle {
                 committed: state.applied,
                 voters: vec![ReplicaId(1)],
                 awaits: vec![],
+                is_inviting: false,
                 snapshot: LogIndex(0),
                 snapshot_pending: false,
                 clock_ahead_ms: 0,

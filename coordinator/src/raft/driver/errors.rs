@@ -13,7 +13,10 @@ pub enum OpenError {
     Config(String),
     /// The store has other voters.
     #[error(
-        "raft: the voters in the log are {stored:?}, but those in the configuration are {configured:?}: correct the configuration"
+        "this data directory belongs to replicas {}, but the arguments name {}: list the former with --peer. Replicas \
+         keep their numbers, and only a restore leads back to a single one (docs/tasks/replicas.md)",
+        list(.stored),
+        list(.configured)
     )]
     Voters {
         /// The voters in the store.
@@ -24,6 +27,10 @@ pub enum OpenError {
     /// The store could not be written.
     #[error(transparent)]
     Persist(#[from] PersistError),
+}
+
+fn list(replicas: &[ReplicaId]) -> String {
+    replicas.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
 /// An error after which the replica can't continue. The process must end and may be started again.

@@ -17,6 +17,7 @@
 mod archive_copy;
 mod config;
 mod errors;
+mod growth;
 mod log;
 mod new_disk;
 mod old_disk;
@@ -31,9 +32,10 @@ use ::raft::{RawNode, StateRole};
 use protocol::ids::ReplicaId;
 
 use super::store::{Store, VoterStatus};
-use super::wire::{ConfState, HardState, PeerMessage};
+use super::wire::{HardState, PeerMessage};
 pub use config::{DriverConfig, ElectionTimeout, Limits};
 pub use errors::{AppendError, CompactError, DriverError, OpenError, TransferError};
+use growth::Invitations;
 pub use new_disk::PeerState;
 use new_disk::PeerStates;
 use old_disk::DiskCheck;
@@ -63,6 +65,7 @@ pub struct Driver {
     /// The responses of other replicas while this disk is new.
     peer_states: PeerStates,
     disk_check: DiskCheck,
+    invitations: Invitations,
     /// False between the beginning of a step and its persistence, and forever after a failure.
     usable: bool,
 }
@@ -79,13 +82,10 @@ impl std::fmt::Debug for Driver {
 
 impl Driver {
     /// Starts a replica on its store. An empty store gets the configured voters; any other must
-    /// have the same ones.
+    /// have the same ones, unless it is that of a single replica (`growth`).
     pub fn open(config: DriverConfig, mut store: Store) -> Result<Driver, OpenError> {
         config.check(store.replica()).map_err(OpenError::Config)?;
-        let voters = ConfState { voters: config.sorted_voters(), ..ConfState::default() };
-        if *store.conf_state() != ConfState::default() && *store.conf_state() != voters {
-            return Err(OpenError::Voters { stored: store.conf_state().voters.clone(), configured: voters.voters });
-        }
+        let voters = growth::initial_voters(&config, &store)?;
         store.record_start(voters)?;
         let applied = store.snapshot_index();
         let reads =
@@ -106,6 +106,7 @@ impl Driver {
             reported: None,
             peer_states: PeerStates::new(),
             disk_check,
+            invitations: Invitations::default(),
             usable: true,
         };
         if driver.config.voters.len() == 1 {
@@ -113,6 +114,9 @@ impl Driver {
             driver.admit_if_all_responded()?;
             driver.end_disk_check_if_sufficient();
             driver.campaign();
+        } else if driver.is_inviting() {
+            // It has never confirmed anything to a peer.
+            driver.disk_check.end();
         }
         Ok(driver)
     }
@@ -195,7 +199,7 @@ impl Driver {
         if !self.usable {
             return Err(ReceiveError::Fatal(DriverError::Stopped));
         }
-        if self.ignores(message.kind) {
+        if self.ignores(&message) {
             return Ok(());
         }
         self.validate(from, &message)?;
@@ -291,7 +295,7 @@ impl Driver {
     }
 
     fn may_vote(&self) -> bool {
-        self.store().voter_status() == VoterStatus::Voter && !self.is_checking_disk()
+        self.store().voter_status() == VoterStatus::Voter && !self.is_checking_disk() && !self.is_inviting()
     }
 
     /// Campaigns now instead of after a timeout.

@@ -5,6 +5,7 @@
 //!
 //! - If none of them has a log, nothing was ever committed. This is a new coordinator cluster, and
 //!   the replica becomes a normal voter.
+//! - If one of them was the only replica until now, its log is sufficient (`growth`).
 //! - Otherwise, enough of them must have a log that every earlier quorum includes one of them,
 //!   because only they know what this replica confirmed. It continues in a term that none of them
 //!   has reached: all of its earlier votes, and all leaders that counted its confirmations, belong
@@ -22,8 +23,8 @@ use record::Record;
 
 use super::tag::Tag;
 use super::{Driver, ReadRequests};
-use crate::raft::store::{LogPosition, PersistError, VoterStatus};
-use crate::raft::wire::{HardState, MessageKind};
+use crate::raft::store::{LogPosition, PersistError, ReplicaOrigin, VoterStatus};
+use crate::raft::wire::{HardState, MessageKind, PeerMessage};
 
 /// The term and log position of a replica.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Record)]
@@ -33,6 +34,9 @@ pub struct PeerState {
     pub term: u64,
     /// The end of its log. The index is 0 if the log is empty.
     pub end: LogPosition,
+    /// True if no other replica has ever had an entry of this log.
+    #[n(2, default)]
+    pub is_only_copy: bool,
 }
 
 /// The latest response of each replica.
@@ -48,16 +52,20 @@ impl Driver {
             // A replica with an old disk has a log, and must not count as one that never had any.
             VoterStatus::New => end.index == 0,
             VoterStatus::Behind(_) => false,
-            VoterStatus::Voter => !self.is_checking_disk(),
+            VoterStatus::Voter => self.may_vote(),
         };
         // The peer may have reached a later term than this replica.
         let term = self.node.raft.term.max(self.confirmation_of(peer).term);
-        is_complete.then_some(PeerState { term, end })
+        let is_only_copy = self.store().origin() == Some(ReplicaOrigin::Founder(end));
+        is_complete.then_some(PeerState { term, end, is_only_copy })
     }
 
     /// Returns the replicas that have yet to respond, or to get a log, before this replica with a
-    /// new disk takes part. Empty once it does.
+    /// new disk or new peers takes part. Empty once it does.
     pub fn awaits(&self) -> Vec<ReplicaId> {
+        if self.is_inviting() {
+            return self.others().filter(|peer| !self.invitations.accepted_by.contains(peer)).collect();
+        }
         if self.store().voter_status() != VoterStatus::New {
             return vec![];
         }
@@ -95,7 +103,13 @@ impl Driver {
         let end = self.peer_states.values().map(|state| state.end).max().unwrap_or_default();
         let quorum = all / 2 + 1;
         let me = self.config.id.0;
-        let (hard_state, voter_status) = if with_log == 0 && !has_log {
+        let is_added = with_log <= 1 && self.peer_states.values().any(|state| state.is_only_copy && state.end == end);
+        let (hard_state, voter_status) = if is_added && !has_log {
+            // The origin has no effect without the status, so a crash between the two writes is harmless.
+            let voters = self.store().conf_state().clone();
+            self.node.mut_store().set_origin(ReplicaOrigin::Added(end), voters)?;
+            (HardState { term: term + 1, vote: 0, commit: 0 }, VoterStatus::Behind(end))
+        } else if with_log == 0 && !has_log && !self.invitations.has_accepted {
             // This replica may have voted in a term that others know. A vote for itself prevents a
             // second one.
             (HardState { term, vote: if term > 0 { me } else { 0 }, commit: 0 }, VoterStatus::Voter)
@@ -126,13 +140,15 @@ impl Driver {
         Ok(())
     }
 
-    /// Returns true if this replica must ignore messages of this kind for now.
-    pub(super) fn ignores(&self, kind: MessageKind) -> bool {
-        let for_voters = [MessageKind::RequestVote, MessageKind::RequestPreVote, MessageKind::TimeoutNow];
+    /// Returns true if this replica must ignore a message for now.
+    pub(super) fn ignores(&self, message: &PeerMessage) -> bool {
         match self.store().voter_status() {
             VoterStatus::New => true,
-            _ if self.is_checking_disk() => true,
-            VoterStatus::Behind(_) => for_voters.contains(&kind),
+            _ if self.is_checking_disk() || self.is_inviting() => true,
+            VoterStatus::Behind(end) => match message.kind {
+                MessageKind::RequestVote | MessageKind::RequestPreVote => !self.may_vote_early(end, message),
+                kind => kind == MessageKind::TimeoutNow,
+            },
             VoterStatus::Voter => false,
         }
     }

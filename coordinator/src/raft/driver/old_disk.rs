@@ -103,7 +103,7 @@ impl Driver {
         (theirs, own): (Confirmation, Confirmation),
         responds: bool,
     ) -> Result<(), PersistError> {
-        if !self.usable || !self.others().any(|peer| peer == from) {
+        if !self.usable || self.is_inviting() || !self.others().any(|peer| peer == from) {
             return Ok(());
         }
         self.disk_check.others.add(from, theirs);

@@ -15,6 +15,7 @@ mod cache;
 mod confirmations;
 mod older;
 mod open;
+mod origin;
 mod read;
 mod restored;
 mod runs;
@@ -43,6 +44,7 @@ pub(super) use archive::ArchiveSnapshot;
 pub use archive::{ArchivePage, ArchiveReadError, ArchiveReader, ArchivedRecord, ArchivedRecords};
 pub use confirmations::{Confirmation, Confirmations};
 pub use open::{FormatError, OpenError, StoreFiles};
+pub(super) use origin::ReplicaOrigin;
 pub use restored::{MakeError, UNFINISHED};
 pub use runs::RunReadError;
 pub use snapshots::{Chunk, ChunkError, SnapshotReader, StoredSnapshot};
@@ -77,6 +79,7 @@ mod name {
     pub const TRUNCATED: &str = "truncated";
     pub const STANDING: &str = "standing";
     pub const CONFIRMATIONS: &str = "confirmations";
+    pub const ORIGIN: &str = "origin";
     pub const SNAPSHOT: &str = "snapshot";
     pub const WAL_EPOCH: &str = "epoch";
 }
@@ -130,7 +133,7 @@ protocol::stored! {
 /// Describes the types of the store's records.
 pub fn describe(schema: &mut ::record::Schema) {
     schema.add::<StoreIdentity>().add::<LogPosition>().add::<VoterStatus>().add::<HardState>().add::<ConfState>();
-    schema.add::<StoredSnapshot>().add::<runs::EntryRun>().add::<Confirmations>();
+    schema.add::<StoredSnapshot>().add::<runs::EntryRun>().add::<Confirmations>().add::<ReplicaOrigin>();
     schema.add::<wal::WalEpoch>().add::<wal::WalRecord>();
 }
 
@@ -207,6 +210,7 @@ pub struct Store {
     conf_state: ConfState,
     truncated: LogPosition,
     voter_status: VoterStatus,
+    origin: Option<ReplicaOrigin>,
     confirmations: Confirmations,
     cache: LogCache,
     disk_reads: DiskReads,

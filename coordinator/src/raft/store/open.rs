@@ -26,8 +26,8 @@ use super::runs::{self, EntryRuns};
 use super::snapshots::{CHUNKS, Places};
 use super::wal::{self, Wal, WalBatch, WalEpoch};
 use super::{
-    ChunkError, Confirmations, FORMAT, FORMAT_WITHOUT_WAL, LOG, LogPosition, SNAPSHOT, STATE, SnapshotReader,
-    StateTable, Store, StoreIdentity, StoredSnapshot, VoterStatus, name, older,
+    ChunkError, Confirmations, FORMAT, FORMAT_WITHOUT_WAL, LOG, LogPosition, ReplicaOrigin, SNAPSHOT, STATE,
+    SnapshotReader, StateTable, Store, StoreIdentity, StoredSnapshot, VoterStatus, name, older,
 };
 use crate::raft::record::{self, RecordError};
 use crate::raft::wire::{ConfState, HardState, RaftEntry};
@@ -265,6 +265,7 @@ impl Store {
             conf_state: records.conf_state,
             truncated: records.truncated,
             voter_status: records.voter_status,
+            origin: records.origin,
             confirmations: records.confirmations,
             entries_in_wal: cache.len() - in_database,
             cache,
@@ -333,6 +334,7 @@ struct StoreRecords {
     conf_state: ConfState,
     truncated: LogPosition,
     voter_status: VoterStatus,
+    origin: Option<ReplicaOrigin>,
     confirmations: Confirmations,
     snapshot: Option<StoredSnapshot>,
     wal_epoch: Option<WalEpoch>,
@@ -383,6 +385,7 @@ impl StoreRecords {
             conf_state: decoded(name::CONF_STATE, raw(name::CONF_STATE)?, &release)?.unwrap_or_default(),
             truncated: decoded(name::TRUNCATED, raw(name::TRUNCATED)?, &release)?.unwrap_or_default(),
             voter_status: decoded(name::STANDING, raw(name::STANDING)?, &release)?.unwrap_or(VoterStatus::New),
+            origin: decoded(name::ORIGIN, raw(name::ORIGIN)?, &release)?,
             confirmations: decoded(name::CONFIRMATIONS, raw(name::CONFIRMATIONS)?, &release)?.unwrap_or_default(),
             snapshot: decoded(name::SNAPSHOT, snapshot, &release)?,
             release,

@@ -4,6 +4,7 @@ use ::raft::eraftpb::{Entry, Snapshot};
 use ::raft::{Error, GetEntriesContext, RaftState, StorageError};
 
 use super::Store;
+use crate::raft::wire::SnapshotMetadata;
 
 impl ::raft::Storage for Store {
     fn initial_state(&self) -> ::raft::Result<RaftState> {
@@ -46,7 +47,8 @@ impl ::raft::Storage for Store {
     fn snapshot(&self, request_index: u64, _to: u64) -> ::raft::Result<Snapshot> {
         match &self.snapshot {
             Some(placed) if placed.snapshot.index >= request_index && !self.is_snapshot_damaged => {
-                Ok(placed.snapshot.clone().into())
+                // The snapshot may date from when this replica was the only one.
+                Ok(SnapshotMetadata { conf_state: self.conf_state.clone(), ..placed.snapshot.clone() }.into())
             }
             _ => Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable)),
         }

@@ -81,7 +81,7 @@ impl Store {
     }
 
     /// Commits a durable transaction, which has the batches of the WAL and then these changes.
-    fn transact(
+    pub(super) fn transact(
         &mut self,
         change: impl FnOnce(&mut Self, &WriteTransaction, &mut StateTable<'_>) -> Result<(), PersistError>,
     ) -> Result<(), PersistError> {

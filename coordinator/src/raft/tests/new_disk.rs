@@ -117,7 +117,7 @@ fn state_from_non_peer_is_ignored() {
     let mut cluster = Cluster::new(3, None);
     cluster.lose_disk(id(1));
     let driver = &mut cluster.up.get_mut(&id(1)).unwrap().driver;
-    let state = PeerState { term: 1, end: LogPosition { term: 1, index: 1 } };
+    let state = PeerState { term: 1, end: LogPosition { term: 1, index: 1 }, is_only_copy: false };
     for unknown in [1, 4, 5] {
         driver.receive_peer_state(id(unknown), state).unwrap();
     }

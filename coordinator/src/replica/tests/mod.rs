@@ -8,6 +8,7 @@ mod clock;
 mod events;
 mod forwards;
 mod freshness;
+mod growth;
 mod large_state;
 mod latency;
 mod lists;

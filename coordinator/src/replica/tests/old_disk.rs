@@ -6,7 +6,7 @@ fn start(id: u64, boot: u64, disk: &SimDisk) -> Replica {
     open(Store::open(disk.clone(), ReplicaId(id)).unwrap(), Limits::default(), Settings::new(ReplicaId(id), boot))
 }
 
-fn formatted(id: u64) -> SimDisk {
+pub(super) fn formatted(id: u64) -> SimDisk {
     let disk = SimDisk::new();
     Store::format(disk.clone(), ReplicaId(id)).unwrap();
     disk

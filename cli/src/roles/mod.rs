@@ -6,6 +6,7 @@ pub mod identity;
 pub mod kubernetes;
 pub mod node;
 mod probes;
+pub mod rotation;
 pub mod runtime;
 
 use std::collections::BTreeMap;

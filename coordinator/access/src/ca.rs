@@ -45,16 +45,19 @@ impl UserCa {
         }
         if !certificate.exists() {
             std::fs::create_dir_all(folder.join("coordinator")).map_err(|cause| AccessError::of_file(folder, cause))?;
-            let mut params = params("tidewater-users", None, 10 * YEAR);
-            params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-            params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-            let new = KeyPair::generate().map_err(failed)?;
-            write_private(&key, &new.serialize_pem())?;
-            write_private(&certificate, &params.self_signed(&new).map_err(failed)?.pem())?;
+            let (pem, new_key) = create()?;
+            write_private(&key, &new_key)?;
+            write_private(&certificate, &pem)?;
         }
         let pem = read(&certificate)?;
         let key = KeyPair::from_pem(&read(&key)?).map_err(|cause| AccessError::of_file(&key, cause))?;
-        let issuer = Issuer::from_ca_cert_pem(&pem, key).map_err(|cause| AccessError::of_file(&certificate, cause))?;
+        // The file has two CAs while one replaces the other.
+        let trusted = crate::client::certificates(&pem).map_err(|cause| AccessError::of_file(&certificate, cause))?;
+        let own = trusted.iter().find(|ca| has_key(ca, &key));
+        let own = own.ok_or_else(|| {
+            AccessError::of_file(folder, "ca.key does not belong to ca.pem: restore both from a copy")
+        })?;
+        let issuer = Issuer::from_ca_cert_der(own, key).map_err(|cause| AccessError::of_file(&certificate, cause))?;
         Ok(Self { folder: folder.to_owned(), pem, issuer })
     }
 
@@ -164,6 +167,25 @@ impl UserCa {
         let key = KeyPair::generate().map_err(failed)?;
         Ok((params.signed_by(&key, &self.issuer).map_err(failed)?.pem(), key.serialize_pem()))
     }
+}
+
+/// Returns the certificate and the key of a new CA, in PEM.
+///
+/// # Errors
+/// The certificate can't be created.
+pub fn create() -> Result<(String, String), AccessError> {
+    let key = KeyPair::generate().map_err(failed)?;
+    // Verifiers look a CA up by its name, so a successor needs another one.
+    let suffix: String = key.public_key_raw().iter().rev().take(4).map(|byte| format!("{byte:02x}")).collect();
+    let mut params = params(&format!("tidewater-users-{suffix}"), None, 10 * YEAR);
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+    Ok((params.self_signed(&key).map_err(failed)?.pem(), key.serialize_pem()))
+}
+
+fn has_key(certificate: &[u8], key: &KeyPair) -> bool {
+    let parsed = x509_parser::parse_x509_certificate(certificate);
+    parsed.is_ok_and(|(_, parsed)| parsed.public_key().raw.ends_with(key.public_key_raw()))
 }
 
 fn params(name: &str, group: Option<&str>, life: Duration) -> CertificateParams {

@@ -10,12 +10,16 @@ use std::time::{Duration, SystemTime};
 
 use protocol::identity::Identity;
 use protocol::ids::{ReplicaId, UnixMs};
-use protocol::quic::{Credentials, agent_server_name, issuer_uri, replica_server_name};
+use protocol::quic::{
+    Credentials, Holder, TlsError, agent_server_name, is_issued_by, issuer_uri, read_cas, read_certificates,
+    replica_server_name,
+};
 use rcgen::string::Ia5String;
 use rcgen::{
     BasicConstraints, Certificate, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
     KeyPair, KeyUsagePurpose, PublicKeyData, SanType, date_time_ymd,
 };
+use rustls::pki_types::CertificateDer;
 
 use super::renewal::{ISSUER_FILE, ISSUER_KEY_FILE, RenewalIssuer};
 use protocol::private_file;
@@ -51,13 +55,21 @@ pub enum CaError {
         cause: std::io::Error,
     },
     /// The files of the authority are invalid.
-    #[error("{folder}: not a valid certificate authority: {cause}; delete both ca.pem and ca.key to create a new one")]
+    #[error(
+        "{folder}: not a valid certificate authority: {cause}; restore it from a copy, or replace it (--rotate now)"
+    )]
     Damaged {
         /// The directory of the files.
         folder: PathBuf,
         /// The error.
         cause: rcgen::Error,
     },
+    /// A file has no valid certificate.
+    #[error(transparent)]
+    Certificate(#[from] TlsError),
+    /// The key belongs to another authority.
+    #[error("{0}: ca.key does not belong to ca.pem: restore both from a copy, or replace them (--rotate now)")]
+    OtherKey(PathBuf),
     /// A replica's issuer is invalid.
     #[error("{file}: not a valid issuer: {cause}; create the identity again (tidewater identity --new-key)")]
     DamagedIssuer {
@@ -79,7 +91,10 @@ pub enum CaError {
 /// A certificate authority in a directory with `ca.pem` and `ca.key`.
 pub struct Ca {
     folder: PathBuf,
+    /// All trusted CAs: two during a replacement.
     pem: String,
+    /// The one that signs.
+    certificate: CertificateDer<'static>,
     issuer: Issuer<'static, KeyPair>,
 }
 
@@ -98,19 +113,40 @@ impl Ca {
         let (pem_file, key_file) = (folder.join("ca.pem"), folder.join("ca.key"));
         if !pem_file.exists() && !key_file.exists() {
             fs::create_dir_all(folder).map_err(|cause| CaError::Unwritable { file: folder.into(), cause })?;
-            let (pem, key) = make().map_err(|cause| CaError::Damaged { folder: folder.into(), cause })?;
+            let (pem, key) =
+                make(named("tidewater")).map_err(|cause| CaError::Damaged { folder: folder.into(), cause })?;
             write_private(&key_file, &key.serialize_pem())?;
             write_private(&pem_file, &pem)?;
         }
-        let (pem, key) = (read(&pem_file)?, read(&key_file)?);
-        let issuer = KeyPair::from_pem(&key)
-            .and_then(|key| Issuer::from_ca_cert_pem(&pem, key))
-            .map_err(|cause| CaError::Damaged { folder: folder.into(), cause })?;
-        Ok(Self { folder: folder.into(), pem, issuer })
+        let pem = read(&pem_file)?;
+        let damaged = |cause| CaError::Damaged { folder: folder.into(), cause };
+        let key = KeyPair::from_pem(&read(&key_file)?).map_err(damaged)?;
+        let certificate = read_cas(&pem_file)?.into_iter().find(|ca| has_key(ca, &key));
+        let certificate = certificate.ok_or_else(|| CaError::OtherKey(folder.into()))?;
+        let issuer = Issuer::from_ca_cert_der(&certificate, key).map_err(damaged)?;
+        Ok(Self { folder: folder.into(), pem, certificate, issuer })
+    }
+
+    /// Calls [`Self::issue`] for every identity below the authority's directory. Returns their paths.
+    pub fn update_all(&self) -> Result<Vec<PathBuf>, CaError> {
+        let unreadable = |cause| CaError::Unreadable { file: self.folder.clone(), cause };
+        let mut updated = Vec::new();
+        for entry in fs::read_dir(&self.folder).map_err(unreadable)? {
+            let folder = entry.map_err(unreadable)?.path();
+            let file = folder.join("cert.pem");
+            if file.exists()
+                && let Ok(holder) = Holder::of(&read_certificates(&file)?)
+                && folder.ends_with(folder_name(&holder.identity))
+            {
+                updated.push(self.issue(&holder.identity)?);
+            }
+        }
+        updated.sort();
+        Ok(updated)
     }
 
     /// Creates the directory of an identity (`ca.pem`, `cert.pem`, `key.pem`) below the
-    /// authority's, unless it exists and its certificate is new enough. Returns its path.
+    /// authority's, unless it exists and its certificate is new enough and from this CA. Returns its path.
     pub fn issue(&self, identity: &Identity) -> Result<PathBuf, CaError> {
         self.issue_for(identity, ExistingKey::Keep, LIFE_MS)
     }
@@ -122,7 +158,15 @@ impl Ca {
         let (key_file, certificate_file) = (folder.join("key.pem"), folder.join("cert.pem"));
         fs::create_dir_all(&folder).map_err(|cause| CaError::Unwritable { file: folder.clone(), cause })?;
         let failed = |cause| CaError::Issue { identity: identity.clone(), cause };
-        let (now, keeps) = (UnixMs::from(SystemTime::now()), existing == ExistingKey::Keep);
+        let trusted_file = folder.join("ca.pem");
+        if !read(&trusted_file).is_ok_and(|trusted| trusted == self.pem) {
+            write_private(&trusted_file, &self.pem)?;
+        }
+        let now = UnixMs::from(SystemTime::now());
+        // Whoever got the key of an earlier CA also got the keys that were stored beside it.
+        let is_outdated =
+            read_certificates(&certificate_file).is_ok_and(|chain| !is_issued_by(&chain, &self.certificate));
+        let keeps = existing == ExistingKey::Keep && !is_outdated;
         // Certificates have whole seconds. One that replaces revoked ones must be later than the revocation.
         let from = if keeps { now } else { now.plus(999) };
         if let Identity::Replica(id) = identity
@@ -144,7 +188,6 @@ impl Ca {
         let key = key.map_err(failed)?;
         let validity = Validity { from, until: now.plus(life_ms) };
         let certificate = certificate(identity, &key, &self.issuer, validity).map_err(failed)?;
-        write_private(&folder.join("ca.pem"), &self.pem)?;
         write_private(&key_file, &key.serialize_pem())?;
         // This file is written last: if it exists, the directory is complete.
         write_private(&certificate_file, &certificate.pem())?;
@@ -162,6 +205,12 @@ impl Ca {
         Validity { from, until: from.plus(ISSUER_LIFE_MS) }.set(&mut params);
         Ok((params.signed_by(&key, &self.issuer)?.pem(), key))
     }
+}
+
+fn has_key(ca: &CertificateDer<'_>, key: &KeyPair) -> bool {
+    let mut store = rustls::RootCertStore::empty();
+    store.add_parsable_certificates([ca.clone()]);
+    store.roots.iter().any(|root| root.subject_public_key_info.ends_with(key.public_key_raw()))
 }
 
 /// Returns the name of an identity's directory.
@@ -213,16 +262,16 @@ pub(super) fn certificate(
     params.signed_by(key, issuer)
 }
 
-fn named(name: &str) -> DistinguishedName {
+pub(super) fn named(name: &str) -> DistinguishedName {
     let mut names = DistinguishedName::new();
     names.push(DnType::CommonName, name);
     names
 }
 
-fn make() -> Result<(String, KeyPair), rcgen::Error> {
+pub(super) fn make(name: DistinguishedName) -> Result<(String, KeyPair), rcgen::Error> {
     let key = KeyPair::generate()?;
     let mut params = CertificateParams::default();
-    params.distinguished_name = named("tidewater");
+    params.distinguished_name = name;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     let certificate = params.self_signed(&key)?;
@@ -240,8 +289,6 @@ fn write_private(file: &Path, text: &str) -> Result<(), CaError> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use protocol::quic::Holder;
-
     use super::*;
 
     #[test]

@@ -3,4 +3,5 @@
 
 pub mod ca;
 pub mod renewal;
+pub mod successor;
 pub mod workload_tokens;

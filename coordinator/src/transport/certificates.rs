@@ -1,11 +1,14 @@
 //! Certificates at the connections of a replica: it renews those of agents and nodes, tells agents which
 //! ones are revoked, and closes connections whose certificate is.
+//!
+//! While two CAs are trusted, it only renews certificates of its own one. Otherwise a key that the old CA
+//! has certified could outlive that CA.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use protocol::identity::{CertificateNotice, Identity, Revocations};
-use protocol::quic::{Credentials, Holder, next_notice, send_notice};
+use protocol::quic::{Credentials, Holder, chain_of, next_notice, send_notice};
 use quinn::{Connection, VarInt};
 use rustls::pki_types::CertificateDer;
 use tokio::sync::watch;
@@ -99,10 +102,11 @@ impl Certificates {
 
     /// Keeps an agent's certificate valid.
     async fn keep_agents(&self, connection: &Connection, mut agent: Holder, inbox: &Inbox) -> String {
+        let shares_ca = chain_of(connection).is_ok_and(|chain| self.credentials.shares_ca_with(&chain));
         let mut checks = tokio::time::interval(CHECK_INTERVAL);
         loop {
             checks.tick().await;
-            if let Some(Renewed { pem, expires }) = self.renew(&agent) {
+            if shares_ca && let Some(Renewed { pem, expires }) = self.renew(&agent) {
                 if let Err(error) = send_notice(connection, &CertificateNotice::Renewed { pem }).await {
                     return error.to_string();
                 }
@@ -129,13 +133,15 @@ impl Certificates {
         }
     }
 
-    /// Returns the holder of a certificate if it is a node of the agent's cluster, and not revoked.
+    /// Returns the holder of a certificate if it is a node of the agent's cluster, from this replica's CA,
+    /// and not revoked.
     fn verified_node(&self, chain: &[Vec<u8>], agent: &Identity) -> Option<Holder> {
         let chain: Vec<_> = chain.iter().map(|der| CertificateDer::from(der.as_slice())).collect();
         self.credentials.verify(&chain).ok()?;
         let node = Holder::of(&chain).ok()?;
         let belongs = matches!((&node.identity, agent), (Identity::Node(of, _), Identity::Cluster(own)) if of == own);
-        (belongs && !node.is_revoked(&self.revocations.borrow())).then_some(node)
+        (belongs && self.credentials.shares_ca_with(&chain) && !node.is_revoked(&self.revocations.borrow()))
+            .then_some(node)
     }
 
     async fn announce_revocations(&self, connection: &Connection, agent: &Identity) -> String {

@@ -9,6 +9,7 @@ use tidewater_client::Url;
 
 use crate::exit::Failure;
 use crate::render::Out;
+use crate::roles::rotation::{Holders, Step, rotate};
 
 /// Arguments of `tidewater access init`.
 #[derive(Debug, clap::Args)]
@@ -18,6 +19,9 @@ pub struct InitArgs {
     /// Another name or address for the API's certificate; may be repeated [default: those that it has]
     #[arg(long = "host", value_name = "NAME")]
     hosts: Vec<String>,
+    /// Replace the CA (docs/tasks/replace-ca.md)
+    #[arg(long = "rotate", value_name = "STEP")]
+    step: Option<Step>,
 }
 
 /// Arguments of `tidewater access certificate`.
@@ -50,7 +54,10 @@ fn server(url: Option<&Url>) -> &str {
 }
 
 /// Runs `tidewater access init`.
-pub fn init(InitArgs { ca: args, mut hosts }: InitArgs, out: &Out) -> anyhow::Result<()> {
+pub fn init(InitArgs { ca: args, mut hosts, step }: InitArgs, out: &Out) -> anyhow::Result<()> {
+    if let Some(step) = step {
+        rotate(&args.dir, Holders::Users, step)?;
+    }
     let ca = UserCa::open(&args.dir)?;
     // A renewal that dropped a name would lock users out.
     if hosts.is_empty() {
@@ -67,6 +74,9 @@ pub fn init(InitArgs { ca: args, mut hosts }: InitArgs, out: &Out) -> anyhow::Re
     let users = ca.users_kubeconfig();
     access::write_private(&admin, &ca.admin_kubeconfig(server)?)?;
     access::write_private(&users, &ca.kubeconfig(server, None)?)?;
+    if let Some(step) = step {
+        print_error_line!("{}", step.advice(Holders::Users));
+    }
     out.print(&format!(
         "{}: for `coordinator --access`; add your issuers\n{}: keep it secret\n{}: give it to everybody, for `tidewater login`\n",
         ca.access_file().display(),

@@ -69,6 +69,28 @@ async fn agents_and_nodes_get_new_certificates_for_their_keys() {
 }
 
 #[tokio::test]
+async fn new_ca_does_not_renew_certificates_of_the_old_one() {
+    let folder = tempfile::tempdir().unwrap();
+    let (pem, key) = Ca::open(folder.path()).and_then(|_| crate::identity::successor::create(folder.path())).unwrap();
+    let trusted = folder.path().join("ca.pem");
+    std::fs::write(&trusted, std::fs::read_to_string(&trusted).unwrap() + &pem).unwrap();
+    let old = Ca::open(folder.path()).unwrap();
+    std::fs::write(folder.path().join("ca.key"), key).unwrap();
+    let new = Ca::open(folder.path()).unwrap();
+
+    let mut server = TestServer::start(&new);
+    let agent = credentials(&old, &Identity::Cluster(cluster()), SHORT_MS);
+    let (connection, _session) = connect(&mut server, &agent).await;
+    let nodes = [(&old, "gpu-1"), (&new, "gpu-2")]
+        .map(|(ca, name)| credentials(ca, &Identity::Node(cluster(), NodeName::new(name).unwrap()), SHORT_MS));
+    for node in &nodes {
+        let chain = node.chain().iter().map(|certificate| certificate.to_vec()).collect();
+        send_notice(&connection, &CertificateNotice::OfNode { chain }).await.unwrap();
+    }
+    assert!(nodes[1].renew(&next_renewal(&connection).await).unwrap(), "the first renewal is for the last request");
+}
+
+#[tokio::test]
 async fn replica_renews_own_expired_certificate() {
     let folder = tempfile::tempdir().unwrap();
     let authority = Ca::open(folder.path()).unwrap();

@@ -58,6 +58,8 @@ pub struct Federation<'w> {
     agents: Vec<(&'static str, Option<Program>)>,
     /// A client for its coordinators.
     pub api: Api,
+    /// The number of replicas whose addresses new coordinators and agents get.
+    pub known_replicas: usize,
     /// The port on which the agent of the first cluster accepts nodes.
     pub listen_nodes: Option<u16>,
     /// True if new agents end their attempts when they end.
@@ -114,6 +116,7 @@ impl<'w> Federation<'w> {
             seats,
             agents,
             api,
+            known_replicas: replicas,
             listen_nodes: None,
             end_attempts: false,
             kubeconfigs: vec![],
@@ -171,7 +174,7 @@ impl<'w> Federation<'w> {
         arguments.extend(["--identity".to_owned(), identity.to_owned()]);
         arguments.extend(["--listen".to_owned(), format!("127.0.0.1:{}", seat.quic)]);
         arguments.extend(["--http".to_owned(), format!("127.0.0.1:{}", seat.http)]);
-        for (place, peer) in self.seats.iter().enumerate().filter(|(place, _)| place + 1 != id) {
+        for (place, peer) in self.seats[..self.known_replicas].iter().enumerate().filter(|(place, _)| place + 1 != id) {
             arguments.extend(["--peer".to_owned(), format!("{}=127.0.0.1:{}", place + 1, peer.quic)]);
         }
         arguments.extend(self.coordinator_arguments.iter().cloned());
@@ -226,7 +229,7 @@ impl<'w> Federation<'w> {
         let mut arguments: Vec<String> = ["agent", "--cluster", name, "--fleet", &self.fleet].map(str::to_owned).into();
         arguments.extend(["--data-dir".to_owned(), dir.display().to_string()]);
         arguments.extend(["--identity".to_owned(), identity.to_owned()]);
-        for (seat, Addresses { quic, .. }) in self.seats.iter().enumerate() {
+        for (seat, Addresses { quic, .. }) in self.seats[..self.known_replicas].iter().enumerate() {
             let port = self.relays.get(&place).filter(|_| seat == 0).unwrap_or(quic);
             arguments.extend(["--coordinator".to_owned(), format!("{}=127.0.0.1:{port}", seat + 1)]);
         }

@@ -65,6 +65,7 @@ mod takeover;
 mod tokens;
 mod torch;
 mod upgrades;
+mod upkeep;
 mod users;
 
 use std::process::ExitCode;
@@ -147,6 +148,10 @@ const TESTS: &[(&str, Test)] = &[
     ("exhausted::resource_exhaustion_never_loses_or_duplicates_work", exhausted::files_and_memory),
     ("pauses::machine_pause_causes_no_retries", pauses::everything),
     ("damage::wiped_coordinator_recovers_from_peers", damage::lost),
+    ("upkeep::jobs_survive_growth_and_new_disks", upkeep::replicas::grow_and_replace_disks),
+    ("upkeep::processes_survive_ca_replacement", upkeep::ca::of_processes),
+    ("upkeep::pods_survive_ca_replacement", upkeep::ca::of_kubernetes),
+    ("upkeep::replaced_user_ca_is_rejected", upkeep::ca::of_users),
     ("damage::truncated_log_is_repaired_or_rejected", damage::shortened),
     ("damage::a_flipped_bit_is_never_served", damage::flipped),
     ("damage::corrupt_agent_journal_never_duplicates_attempts", damage::journal),

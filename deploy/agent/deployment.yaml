@@ -67,7 +67,6 @@ spec:
             - --coordinator=1=$(COORDINATOR_1)
             - --coordinator=2=$(COORDINATOR_2)
             - --coordinator=3=$(COORDINATOR_3)
-            - --probes=[::]:7701
           env:
             - name: CLUSTER
               valueFrom:
@@ -91,6 +90,9 @@ spec:
                   key: coordinator-3
             - name: RUST_LOG
               value: "info"
+            # Not a flag, so that the probes survive a patch that replaces all arguments.
+            - name: TIDEWATER_AGENT_PROBES
+              value: "[::]:7701"
           ports:
             - name: nodes
               containerPort: 7700

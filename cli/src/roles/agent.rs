@@ -49,7 +49,7 @@ pub struct Args {
     #[arg(long, value_name = "ADDRESS")]
     pub listen_nodes: Option<SocketAddr>,
     /// The address for /healthz, /readyz, /metrics and /status (HTTP, without sign-in)
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, value_name = "ADDRESS", env = "TIDEWATER_AGENT_PROBES")]
     pub probes: Option<SocketAddr>,
     #[command(flatten)]
     pub kubernetes: super::kubernetes::KubernetesArgs,

@@ -45,7 +45,6 @@ spec:
             {{- range $index, $_ := $coordinators }}
             - --coordinator={{ add1 $index }}=$(COORDINATOR_{{ add1 $index }})
             {{- end }}
-            - --probes=[::]:7701
             {{- /* Defaults are left out, because kustomizations append these flags, and none may appear twice. */}}
             {{- if ne .Release.Namespace "tidewater" }}
             - --own-namespace={{ .Release.Namespace }}
@@ -88,6 +87,8 @@ spec:
                   key: coordinator-{{ add1 $index }}
             {{- end }}
             {{- include "tidewater.env" (list $role "RUST_LOG" .Values.logLevel) }}
+            # Not a flag, so that the probes survive a patch that replaces all arguments.
+            {{- include "tidewater.env" (list $role "TIDEWATER_AGENT_PROBES" "[::]:7701") }}
             {{- with $role.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}

@@ -14,7 +14,7 @@ metadata:
   namespace: {{ $.Release.Namespace | quote }}
   labels:
     {{- include "tidewater.labels" (list $ "coordinator") | nindent 4 }}
-  {{- include "tidewater.annotations" (merge dict ($own.annotations | default dict) $outside.annotations) }}
+  {{- include "tidewater.annotations" (merge dict ($own.annotations | default dict) ($outside.annotations | default dict)) }}
 spec:
   {{- include "tidewater.ipFamilies" $ }}
   type: {{ $outside.type }}

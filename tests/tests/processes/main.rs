@@ -13,6 +13,7 @@ mod bad_starts;
 mod balancer;
 mod budgets;
 mod certificates;
+mod chart;
 mod clients;
 mod clouds;
 mod commands;
@@ -137,6 +138,7 @@ const TESTS: &[(&str, Test)] = &[
     ("attempts::attempt_outlives_agent_and_reports_once", attempts::outlive_their_agent),
     ("attempts::agent_crash_during_launch_starts_attempt_once", attempts::killed_in_mid_launch),
     ("landing::random_gangs_land_as_planned", landing::random::gangs),
+    ("chart::adopts_kustomize_installations", chart::lifecycle::adopts_kustomize_installations),
     ("attempts::killed_guard_causes_retry", attempts::guard_killed),
     ("attempts::cancellation_applies_after_agent_restart", attempts::cancelled_without_agent),
     ("attempts::wiped_agent_requires_manual_forget", attempts::forgotten),
@@ -172,6 +174,12 @@ const TESTS: &[(&str, Test)] = &[
     ("dashboard::serves_ray_and_spark_uis_while_running", dashboard::of_ray_and_spark),
     ("kubernetes::workloads_run_once_despite_agent_kill", kubernetes::placed_once),
     ("manifests::jobs_keep_kubernetes_semantics", manifests::follow_kubernetes),
+    ("chart::kustomize_folders_are_current", chart::values::kustomize_folders_are_current),
+    ("chart::bad_values_are_rejected", chart::values::bad_values_are_rejected),
+    ("chart::only_startup_settings_restart_pods", chart::values::only_startup_settings_restart_pods),
+    ("chart::settings_reach_their_objects", chart::values::settings_reach_their_objects),
+    ("chart::monitoring_follows_roles", chart::values::monitoring_follows_roles),
+    ("chart::cloud_values_meet_requirements", chart::clouds::cloud_values_meet_requirements),
     ("releases::old_data_opens_completely", releases::data_opens),
     ("releases::old_metrics_still_exist", releases::metrics_remain),
     ("releases::old_flags_still_exist", releases::flags_remain),

@@ -8,6 +8,7 @@ mod drains;
 mod explain;
 mod gangs;
 mod idle;
+mod overview;
 mod pools;
 mod stops;
 mod warnings;
@@ -25,9 +26,11 @@ use crate::state::reasons::Waiting;
 
 pub use crate::capacity::{FRESH_MS, IDLE_AFTER_MS, IDLE_PERCENT};
 pub use crate::placement::plan_cache::PlanCache;
+pub use crate::queue::backlog::{Backlog, QueueReason, QueuedGroup};
 pub use crate::state::planner_memory::{PlannerMemory, RECLAIM_AFTER_MS};
 pub use explain::{explain, explain_workload};
 pub use gangs::{GangAnswer, GangQuestion, gangs};
+pub use overview::{Allocation, Overview, overview};
 pub use pools::{PoolSummary, pools};
 pub use warnings::{quick_warnings, warnings};
 

@@ -85,7 +85,7 @@ fn idle_gpus(state: &State, capacity: &Capacity, now: UnixMs) -> BTreeMap<PoolNa
 }
 
 /// Returns the GPUs that an attempt holds on the nodes where it is idle, once it has run for a while.
-fn gpus_on(attempt: &Attempt, is_idle: impl Fn(&NodeName) -> bool, now: UnixMs) -> Amounts {
+pub(super) fn gpus_on(attempt: &Attempt, is_idle: impl Fn(&NodeName) -> bool, now: UnixMs) -> Amounts {
     let mut gpus = Amounts::default();
     if attempt.running_at.is_none_or(|since| since.0.saturating_add(IDLE_AFTER_MS) > now.0) {
         return gpus;

@@ -26,6 +26,7 @@
 //! | claim | An exact placement that is being freed for a gang |
 //! | frame, row | The latest capacity report of a cluster, and the index of a node in it |
 
+pub(crate) mod backlog;
 mod candidates;
 mod claims;
 mod consolidation;

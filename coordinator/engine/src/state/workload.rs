@@ -120,6 +120,11 @@ impl Workload {
         self.attempts.last().filter(|a| a.ended_at.is_none())
     }
 
+    /// Returns when it last entered the queue: at its submission, or at the end of an attempt.
+    pub fn queued_since(&self) -> UnixMs {
+        self.attempts.iter().rev().find_map(|attempt| attempt.ended_at).unwrap_or(self.submitted_at)
+    }
+
     /// Returns the id of one of its attempts.
     pub fn attempt_id(&self, number: AttemptNumber) -> AttemptId {
         AttemptId { workload: self.uid, number }

@@ -15,6 +15,7 @@ use protocol::ids::{AttemptId, ClusterName, LogIndex, ReplicaId, Term, Uid, Unix
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
+use crate::event_counts::EventCounts;
 use crate::raft::store::ArchiveReader;
 use crate::replica::{ArchiveError, archived};
 pub use crate::view::{NodeSource, View, ViewCopy, by_name};
@@ -282,6 +283,7 @@ pub struct Handle {
     requests: mpsc::UnboundedSender<Request>,
     changes: ChangeSender,
     archive_reader: ArchiveReader,
+    event_counts: EventCounts,
 }
 
 impl Handle {
@@ -289,7 +291,13 @@ impl Handle {
     pub fn new(archive_reader: ArchiveReader) -> (Handle, mpsc::UnboundedReceiver<Request>, ChangeSender) {
         let (requests, receiver) = mpsc::unbounded_channel();
         let changes = ChangeSender { all: broadcast::Sender::new(4096), configuration: watch::Sender::new(()) };
-        (Handle { requests, changes: changes.clone(), archive_reader }, receiver, changes)
+        let event_counts = EventCounts::default();
+        (Handle { requests, changes: changes.clone(), archive_reader, event_counts }, receiver, changes)
+    }
+
+    /// Returns the events that the core has counted for metrics.
+    pub fn event_counts(&self) -> &EventCounts {
+        &self.event_counts
     }
 
     /// Commits a command and returns its result. A follower forwards it to the leader.

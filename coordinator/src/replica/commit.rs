@@ -155,14 +155,16 @@ impl Replica {
         if let Command::RaiseLevel { to } = action {
             self.settings.release.check(*to)?;
         }
-        let reports_events = self.leading_term.is_some() && self.event_listener.is_some();
+        let reports_events = self.last_led_term == Some(self.state.term) && self.event_listener.is_some();
         let before = reports_events.then(|| StateBefore::of(&self.state, action));
         let mut applied = match self.leading_term {
             Some(_) => self.state.apply(index, command, at),
             None => self.state.apply_without_effects(index, command, at),
         };
         if let Some(before) = before {
-            self.report_events(before.events(action, &self.state, &applied));
+            let events = before.events(action, &self.state, &applied);
+            self.event_counts.record(&events, &self.state, &applied.changed);
+            self.report_events(events);
         }
         let gone = store_archived(&mut applied, |kept, dropped| self.driver.archive(kept, dropped))?;
         change.add(&mut applied, gone);
@@ -194,6 +196,7 @@ impl Replica {
 
     fn begin_leading(&mut self, now: Now, term: Term) {
         self.leading_term = Some(term);
+        self.last_led_term = Some(term);
         self.report_events([FleetEvent::LeaderChanged { leader: self.settings.id, term }]);
         self.planner.continue_with(&self.state.memory, now.unix);
         let actions = self.sessions.begin_term(term, now.mono);

@@ -3,8 +3,8 @@
 //!
 //! They are derived from each committed command and its result. Only the leader reports them, and
 //! only for commands of its own term, so each is reported at most once in the fleet, and never
-//! again when a replica replays its log. Those of commands that were committed while the leader
-//! changed may be missing; the timelines of the workloads have them all the same.
+//! again when a replica replays its log. Those of commands that were committed after their leader
+//! crashed may be missing; the timelines of the workloads have them all the same.
 
 use engine::commands::{Applied, Command, Outcome, Preemption, Refusal, Remains, Submission};
 use engine::lifecycle::Phase;

@@ -34,6 +34,7 @@ use protocol::control::{AgentMessage, CoordinatorMessage};
 use protocol::identity::Identity;
 use protocol::ids::{ClusterName, LogIndex, MonotonicMs, Namespace, PoolName, ReplicaId, Term, Uid, UnixMs};
 
+use crate::event_counts::EventCounts;
 use crate::fleet::{Fleet, IntakeError};
 use crate::handle::{Change, Changes, ProposeError, ReadError, Release, ReplicaStatus, View};
 use crate::planner::{FinishedPlan, PlanRequest, Planner};
@@ -288,6 +289,8 @@ pub struct Replica {
     reads: PendingReads,
     /// The term in which this replica leads. Set once its `BeginTerm` command is applied.
     leading_term: Option<Term>,
+    /// The last term that this process has led. It reports that term's events, even after it was deposed.
+    last_led_term: Option<Term>,
     /// The last term for which this replica proposed `BeginTerm`.
     proposed_term: Option<Term>,
     /// Commands of the last plan that are not applied yet. There is no new plan before that.
@@ -318,6 +321,8 @@ pub struct Replica {
     /// The changes since the last flush.
     changes: Vec<Change>,
     event_listener: Option<EventListener>,
+    /// The counts of the events that the listener gets.
+    pub(crate) event_counts: EventCounts,
 }
 
 /// A function that receives the fleet's events. It must not block.
@@ -364,6 +369,7 @@ impl Replica {
             batch: Vec::new(),
             reads: PendingReads::default(),
             leading_term: None,
+            last_led_term: None,
             proposed_term: None,
             planned: BTreeSet::new(),
             too_large: size::LoggedAt::new(),
@@ -382,6 +388,7 @@ impl Replica {
             outputs: Vec::new(),
             changes: Vec::new(),
             event_listener: None,
+            event_counts: EventCounts::default(),
         })
     }
 

@@ -164,6 +164,7 @@ pub async fn start(config: Config) -> Result<Running, StartError> {
     };
     let certificates = Certificates::new(config.credentials.clone(), config.issuer, revoked);
     let (handle, requests, changes) = Handle::new(archive_reader);
+    replica.event_counts = handle.event_counts().clone();
     let issuer = match &config.workload_issuer {
         Some(url) => Some(Issuer::open(url.clone(), config.id, &config.data_dir, handle.clone())?),
         None => None,

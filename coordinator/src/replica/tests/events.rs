@@ -81,3 +81,33 @@ fn leader_reports_each_event_once() {
     ];
     assert_eq!(events.try_iter().collect::<Vec<_>>(), expected);
 }
+
+#[test]
+fn event_during_an_election_is_counted_once() {
+    let mut three = Three::new(Limits::default());
+    let _events = listen(&mut three);
+    let frame = CapacityFrame::Snapshot(crate::fleet::tests::snapshot(1, &[0]));
+    three.connect(1, SessionId(1), &"eu".parse().unwrap());
+    three.handle(1, Input::Agent(SessionId(1), AgentMessage::Capacity(frame)));
+    three.handle(1, Input::Propose(RequestId(1), command("w", 0)));
+    three.pass(4);
+    let ends = |three: &Three| -> Vec<u64> {
+        let counts = three.replicas.iter().map(|replica| replica.event_counts.lock());
+        counts.map(|counts| counts.pools.values().flat_map(|pool| pool.outcomes.values()).sum()).collect()
+    };
+
+    // The followers get the entry, but the leader does not hear of that.
+    let attempt = AttemptId { workload: Uid(b'w'.into()), number: AttemptNumber(1) };
+    let state = AttemptState::Succeeded;
+    let report = AttemptReport { attempt, revision: 1, state, resized: None, landed: vec![], at: UnixMs(0) };
+    three.handle(1, Input::Agent(SessionId(1), AgentMessage::Report(report)));
+    three.exchange();
+    three.cut_off = [1].into();
+    three.pass(60);
+    assert!(three.replicas[1].state.phases().contains_key(&Phase::Succeeded));
+    assert_eq!(ends(&three), [0, 0, 0]);
+
+    three.cut_off.clear();
+    three.pass(60);
+    assert_eq!(ends(&three), [1, 0, 0]);
+}

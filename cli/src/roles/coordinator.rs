@@ -9,6 +9,7 @@ use access::audit::AuditLog;
 use access::config::Config;
 use agent::listen;
 use anyhow::Context;
+use api::metrics::PoolMetrics;
 use api::sign_in::Gate;
 use coordinator::identity::renewal::RenewalIssuer;
 use coordinator::identity::workload_tokens::IssuerUrl;
@@ -49,6 +50,10 @@ pub struct Args {
     /// Another address for /healthz, /readyz and /metrics alone, for probes and Prometheus
     #[arg(long, value_name = "ADDRESS")]
     pub probes: Option<SocketAddr>,
+    /// Serve the metrics of pools at --probes despite sign-in. Whoever reaches that address sees the names, quotas
+    /// and usage of all pools
+    #[arg(long, env = "TIDEWATER_PUBLIC_POOL_METRICS")]
+    pub public_pool_metrics: bool,
     /// A host name under which browsers and programs reach the API, for example through a proxy;
     /// repeat it for each. IP addresses and names of private networks are always allowed
     #[arg(long = "allowed-host", value_name = "NAME")]
@@ -115,7 +120,8 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let api_runtime = ManuallyDrop::new(runtime::for_api().context("the threads of the API")?);
     let served = {
         let _entered = api_runtime.enter();
-        api::serve_beside(&running, listeners)
+        let pool_metrics = if args.public_pool_metrics { PoolMetrics::Public } else { PoolMetrics::Private };
+        api::serve_beside_with(&running, listeners, pool_metrics)
     };
     let http = served.with_context(|| format!("--http {}", args.http))?;
     if gate.is_none() {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use agent::run::{Condition, Health};
+use api::metrics::Format;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
@@ -25,7 +26,6 @@ use crate::local_http::{HEAD_LIMITS, read_head, response, typed_response};
 const MAX_CONNECTIONS: usize = 64;
 /// The pause after a failed `accept`, which would otherwise spin while file descriptors are exhausted.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
-const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 type Labels = Vec<(&'static str, String)>;
@@ -73,9 +73,11 @@ impl Probes {
             "/healthz" | "/readyz" => response(connection, "200 OK", "ok").await,
             "/metrics" => {
                 let mut text = String::new();
-                prometheus_client::encoding::text::encode(&mut text, &self.metrics(&condition))
+                prometheus_client::encoding::text::encode_registry(&mut text, &self.metrics(&condition))
                     .map_err(std::io::Error::other)?;
-                typed_response(connection, "200 OK", OPEN_METRICS, &text).await
+                let accept = head.lines().find(|line| line.to_ascii_lowercase().starts_with("accept:"));
+                let format = Format::for_accept(accept.unwrap_or_default());
+                typed_response(connection, "200 OK", format.content_type(), &format.finish(text)).await
             }
             "/status" => {
                 let json = serde_json::to_string(&self.status(condition))?;

@@ -46,7 +46,7 @@ use tracing::Instrument;
 
 use self::client::Client;
 use self::errors::ApiError;
-use self::metrics::HttpMetrics;
+use self::metrics::{HttpMetrics, PoolMetrics};
 use self::ring::Ring;
 use self::routes::RouteTable;
 use self::server::ConnectionLimits;
@@ -116,6 +116,7 @@ struct Inner {
     routes: RouteTable,
     ring: Arc<Ring>,
     metrics: HttpMetrics,
+    collector: Arc<tokio::sync::Mutex<metrics::Collector>>,
     reasons: Arc<Reasons>,
     pool_summaries: Arc<config::PoolSummaries>,
     pages: crate::pages::PageCache,
@@ -132,6 +133,7 @@ impl Api {
             routes: routes::table(),
             ring,
             metrics: HttpMetrics::default(),
+            collector: Arc::default(),
             reasons,
             pool_summaries: Arc::default(),
             pages: crate::pages::PageCache::default(),
@@ -218,11 +220,11 @@ pub fn router(handle: Handle, settings: Settings) -> Router {
 }
 
 /// Returns the routes for probes and metrics alone, so that they can have an address of their own.
-fn probes(api: Api) -> Router {
+fn probes(api: Api, pool_metrics: PoolMetrics) -> Router {
     Router::new()
         .route("/healthz", get(health::healthz))
         .route("/readyz", get(health::readyz))
-        .route("/metrics", get(metrics::get))
+        .route("/metrics", get(move |api, headers| metrics::for_anybody(api, headers, pool_metrics)))
         .with_state(api)
 }
 
@@ -256,6 +258,18 @@ pub struct Listeners {
 /// # Errors
 /// A socket can't be used.
 pub fn serve_beside(running: &Running, listeners: Listeners) -> std::io::Result<SocketAddr> {
+    serve_beside_with(running, listeners, PoolMetrics::Private)
+}
+
+/// Serves like [`serve_beside`], with a choice of who gets the metrics of pools.
+///
+/// # Errors
+/// A socket can't be used.
+pub fn serve_beside_with(
+    running: &Running,
+    listeners: Listeners,
+    pool_metrics: PoolMetrics,
+) -> std::io::Result<SocketAddr> {
     let listen = |socket: std::net::TcpListener| {
         socket.set_nonblocking(true)?;
         TcpListener::from_std(socket)
@@ -281,7 +295,7 @@ pub fn serve_beside(running: &Running, listeners: Listeners) -> std::io::Result<
         match probes_socket {
             Some(socket) => {
                 let (served, probed) =
-                    tokio::join!(serving, server::serve(socket, None, probes(api), limits, stopping));
+                    tokio::join!(serving, server::serve(socket, None, probes(api, pool_metrics), limits, stopping));
                 served.and(probed)
             }
             None => serving.await,

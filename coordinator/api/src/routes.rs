@@ -163,7 +163,7 @@ fn of_coordinators(routes: Routes) -> Routes {
         .on("PUT /retention", ("update", "retention"), Everywhere(Admin), retention::put)
         .on("GET /revocations", ("list", "revocations"), Everywhere(Viewer), revocations::get)
         .on("POST /revocations", ("create", "revocations"), Everywhere(Admin), revocations::post)
-        .on("GET /metrics", ("get", "metrics"), Everywhere(Viewer), metrics::get)
+        .on("GET /metrics", ("get", "metrics"), Everywhere(Viewer), metrics::negotiate)
         .on("GET /healthz", ("get", "health"), Nothing, health::healthz)
         .on("GET /readyz", ("get", "health"), Nothing, health::readyz)
         .on(&format!("GET {}", issuer::CONFIGURATION), ("get", "keys"), Nothing, issuer::configuration)

@@ -15,6 +15,7 @@ mod api_history;
 mod api_issuer;
 mod api_kubernetes;
 mod api_manifests;
+mod api_metrics;
 mod api_origin;
 mod api_overcommit;
 mod api_pages;

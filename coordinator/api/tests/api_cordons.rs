@@ -129,6 +129,7 @@ async fn quarantine_shows_reason_and_can_be_lifted() {
         core.report(key, incident.failure("no sandbox")).await;
     }
     let quarantine = async || api.get(&format!("{EU}/nodes")).await.json()["items"][0]["quarantine"].clone();
+    assert!(api.get("/metrics").await.body.contains(r#"state="quarantined"} 1"#));
     let shown = quarantine().await;
     let message = shown["message"].as_str().unwrap();
     assert!(message.starts_with("2 workloads failed on node n-1, so it is quarantined for their users"), "{message}");

@@ -47,6 +47,7 @@ mod leadership;
 mod ledger;
 mod linearizability;
 mod manifests;
+mod monitoring;
 mod native_ray;
 mod nodes;
 mod operators;
@@ -103,6 +104,9 @@ const TESTS: &[(&str, Test)] = &[
     ("readme::two_cluster_setup_works_as_documented", readme::as_written),
     ("grace::a_preempted_job_resumes_where_it_stopped", grace::of_processes),
     ("cordons::drain_moves_workloads_to_other_cluster", cordons::drained_and_removed),
+    ("monitoring::prometheus_agrees_with_api_across_leaders", monitoring::scraped),
+    ("monitoring::alerts_have_runbooks_and_pass_their_cases", monitoring::alert_rules),
+    ("monitoring::sign_in_hides_pools_from_probes", monitoring::private_pools),
     ("demo::succeeds_and_cleans_up", demo::plain),
     ("demo::survives_leader_kill", demo::chaos),
     ("pauses::agent_paused_beyond_lease_recovers", pauses::agent),

@@ -222,6 +222,7 @@ pub fn router(handle: Handle, settings: Settings) -> Router {
 /// Returns the routes for probes and metrics alone, so that they can have an address of their own.
 fn probes(api: Api, pool_metrics: PoolMetrics) -> Router {
     Router::new()
+        .route("/warnings", get(operations::upkeep::of_replica))
         .route("/healthz", get(health::healthz))
         .route("/readyz", get(health::readyz))
         .route("/metrics", get(move |api, headers| metrics::for_anybody(api, headers, pool_metrics)))

@@ -30,6 +30,14 @@ pub async fn get(api: Api) -> Result<Json<Vec<UpkeepWarning>>, ApiError> {
     read(&api).await.map(Json)
 }
 
+/// `GET /warnings` on the probes port, for `tidewater doctor`. That port has no sign-in, so warnings that name tokens,
+/// namespaces or pools are left out.
+pub async fn of_replica(api: Api) -> Result<Json<Vec<UpkeepWarning>>, ApiError> {
+    let mut warnings = read(&api).await?;
+    warnings.retain(|warning| ["issuer", "api-certificate", "disk"].contains(&warning.topic.as_str()));
+    Ok(Json(warnings))
+}
+
 /// Logs the warnings at the start and then regularly, for ever.
 pub async fn log(api: Api) {
     loop {

@@ -21,6 +21,8 @@ pub struct AgentStatus {
     pub coordinators: Vec<LinkStatus>,
     /// The frameworks that its cluster should run, but couldn't when it became active.
     pub missing_frameworks: Vec<Framework>,
+    /// The label patterns of each `[[gpu-model]]` in its fleet file.
+    pub gpu_model_labels: Vec<Vec<(String, String)>>,
     /// The number of connected node roles.
     pub nodes_connected: usize,
 }

@@ -113,6 +113,8 @@ pub enum Command {
     Data(commands::data::Args),
     /// Show the releases of the coordinators, and finish an upgrade
     Upgrade(commands::upgrade::Args),
+    /// Find faults of an installation, and print their remedies
+    Doctor(commands::doctor::Args),
     /// Show or set how long ended workloads are kept
     Retention(commands::retention::Args),
     /// Make the certificates of a stolen key useless
@@ -165,7 +167,19 @@ pub const GROUPS: &[(&str, &[&str])] = &[
     ("Workloads", &["submit", "get", "describe", "why", "forecast", "logs", "dashboard", "cancel", "delete", "forget"]),
     (
         "The fleet",
-        &["capacity", "whatif", "clusters", "cluster", "pools", "pool", "data", "upgrade", "retention", "revoke"],
+        &[
+            "capacity",
+            "whatif",
+            "clusters",
+            "cluster",
+            "pools",
+            "pool",
+            "data",
+            "upgrade",
+            "retention",
+            "revoke",
+            "doctor",
+        ],
     ),
     ("Access", &["login", "logout", "whoami", "auth", "token", "access", "audit", "credential"]),
     ("Backups", &["backup", "restore", "resume"]),

@@ -27,6 +27,12 @@ pub enum Failure {
     /// A workload that the command waited for did not succeed.
     #[error("{0}")]
     Workload(String),
+    /// `doctor` has found this many problems.
+    #[error("found {0} {noun}", noun = if *.0 == 1 { "problem" } else { "problems" })]
+    Problems(usize),
+    /// `doctor` has found no problems, but some of its sources failed.
+    #[error("some checks could not run")]
+    Incomplete,
     /// The time of `--timeout` has passed.
     #[error("timed out after {0} (--timeout)")]
     TimedOut(protocol::resources::Span),
@@ -50,7 +56,8 @@ fn code(error: &anyhow::Error) -> u8 {
     if let Some(failure) = error.downcast_ref::<Failure>() {
         return match failure {
             Failure::Input(_) => 2,
-            Failure::Workload(_) => 1,
+            Failure::Workload(_) | Failure::Problems(_) => 1,
+            Failure::Incomplete => 4,
             Failure::TimedOut(_) => 124,
             Failure::Interrupted(_) => 130,
             Failure::ReaderGone => 0,

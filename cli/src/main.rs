@@ -31,6 +31,7 @@ mod dev;
 mod exit;
 #[cfg(feature = "server")]
 mod guard;
+mod kubectl;
 mod local_http;
 mod manifest;
 mod models;
@@ -40,6 +41,7 @@ mod roles;
 mod server;
 mod server_feature;
 mod shutdown;
+mod tool;
 
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -172,6 +172,14 @@ impl Client {
         .await
     }
 
+    /// Sends a GET request until there is a response, even if that is an error.
+    pub(crate) async fn get_any_status(&self, path: &[&str]) -> Result<Response, ClientError> {
+        self.until_answered(move |server, retried| async move {
+            head(&server, self.begin(Method::GET, &server, path).await?.timeout(ONE_TRY), retried, |_| true).await
+        })
+        .await
+    }
+
     /// Upgrades the connection of a request to a stream of bytes, and returns the response that
     /// confirms it.
     pub(crate) async fn upgrade(&self, path: &[&str], protocol: &str) -> Result<Response, ClientError> {

@@ -17,6 +17,7 @@ pub mod dashboard;
 pub mod data;
 pub mod delete;
 pub mod describe;
+pub mod doctor;
 pub mod follow;
 pub mod forecast;
 pub mod forget;
@@ -99,6 +100,7 @@ async fn dispatch(command: Command, global: Global, out: Out) -> anyhow::Result<
         Command::Cluster(args) => cluster::run(args, &global, &out).await,
         Command::Clusters(args) => clusters::run(args, &global, &out).await,
         Command::Upgrade(args) => upgrade::run(args, &global, &out).await,
+        Command::Doctor(args) => doctor::run(args, &global, &out).await,
         Command::Retention(args) => retention::run(args, &global, &out).await,
         Command::Revoke(args) => revoke::run(args, &global, &out).await,
         Command::Login(args) => login::login(args, &global, &out).await,

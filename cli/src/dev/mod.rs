@@ -5,7 +5,7 @@
 mod data_dir;
 pub mod federation;
 pub mod fleet;
-mod gpu_models;
+pub mod gpu_models;
 mod gpus;
 mod sign_in;
 

@@ -143,8 +143,13 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let mut prepared = agent::run::prepare(config).await?;
     let stopping = CancellationToken::new();
     if let Some(listener) = probes {
-        let probes =
-            Probes { cluster: args.cluster, credentials, health: prepared.health(), stopping: stopping.clone() };
+        let probes = Probes {
+            cluster: args.cluster,
+            credentials,
+            health: prepared.health(),
+            gpu_models: fleet.gpu_models.clone(),
+            stopping: stopping.clone(),
+        };
         tokio::spawn(probes.serve(listener));
     }
     // This waits while another replica is the leader.

@@ -20,6 +20,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::agent_status::{AgentStatus, LinkFault, LinkStatus};
+use crate::dev::gpu_models::GpuModel;
 use crate::local_http::{HEAD_LIMITS, read_head, response, typed_response};
 
 /// The most open connections. Another one replaces the oldest, so idle clients can't lock the kubelet out.
@@ -35,6 +36,7 @@ pub struct Probes {
     pub cluster: ClusterName,
     pub credentials: Credentials,
     pub health: Health,
+    pub gpu_models: Vec<GpuModel>,
     /// Cancelled when the agent begins to stop.
     pub stopping: CancellationToken,
 }
@@ -112,6 +114,7 @@ impl Probes {
             certificate_expires: self.certificate_expires(),
             coordinators: coordinators.collect(),
             missing_frameworks: condition.missing_frameworks,
+            gpu_model_labels: self.gpu_models.iter().map(|model| model.0.labels.clone()).collect(),
             nodes_connected: condition.nodes,
         }
     }

@@ -1,0 +1,67 @@
+//! Reads and writes the objects of a Kubernetes cluster through the user's `kubectl`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::tool::{Tool, ToolError};
+
+/// Selects a Kubernetes cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args, Serialize, Deserialize)]
+pub struct KubeArgs {
+    /// The kubeconfig context of the cluster [default: the current one]
+    #[arg(long, value_name = "NAME")]
+    pub context: Option<String>,
+    /// The kubeconfig with that context [default: that of kubectl]
+    #[arg(long, value_name = "FILE")]
+    pub kubeconfig: Option<PathBuf>,
+}
+
+/// `kubectl` for one cluster.
+#[derive(Debug, Clone)]
+pub struct Kubectl(Tool);
+
+impl Kubectl {
+    /// Returns `kubectl` for a cluster. Each call is killed after `limit`.
+    pub fn new(cluster: &KubeArgs, limit: Duration) -> Self {
+        let tool = Tool::new("kubectl", "https://kubernetes.io/docs/tasks/tools/", limit);
+        Self(tool.option("kubeconfig", cluster.kubeconfig.as_ref()).option("context", cluster.context.as_ref()))
+    }
+
+    /// Returns `kubectl` for a namespace of the same cluster.
+    pub fn namespace(&self, namespace: &str) -> Self {
+        Self(self.0.clone().option("namespace", Some(namespace)))
+    }
+
+    /// Returns the program, for calls that have input or keep running.
+    pub fn tool(&self) -> &Tool {
+        &self.0
+    }
+
+    /// Runs a command and returns its output.
+    pub async fn run(&self, args: &[&str]) -> Result<String, ToolError> {
+        self.0.run(args, &[]).await
+    }
+
+    /// Returns an object, or `None` if it does not exist.
+    pub async fn get<T: DeserializeOwned>(&self, kind: &str, name: &str) -> Result<Option<T>, ToolError> {
+        self.0.json(&["get", &format!("{kind}/{name}"), "--ignore-not-found", "--output=json"], &[]).await
+    }
+
+    /// Lists the objects of kinds that are separated by commas, with options such as `--selector=…`.
+    pub async fn list<T: DeserializeOwned>(&self, kinds: &str, options: &[&str]) -> Result<Vec<T>, ToolError> {
+        #[derive(Deserialize)]
+        struct List<T> {
+            items: Vec<T>,
+        }
+        let list: List<T> = self.0.json(&[&["get", kinds, "--output=json"], options].concat(), &[]).await?;
+        Ok(list.items)
+    }
+
+    /// Returns the API server's response for a path, such as `/version`.
+    pub async fn raw(&self, path: &str) -> Result<String, ToolError> {
+        self.run(&["get", &format!("--raw={path}")]).await
+    }
+}

@@ -26,6 +26,7 @@ mod dashboard;
 mod demo;
 mod deploy;
 mod dev;
+mod doctor;
 mod environment;
 mod exhausted;
 mod failover;
@@ -124,6 +125,11 @@ const TESTS: &[(&str, Test)] = &[
     ("sign_in::works_in_a_browser", sign_in::in_a_browser),
     ("landing::gangs_start_whole_or_name_their_obstacle", landing::cases::all),
     ("dev::sigterm_stops_workloads_and_restart_retries_them", dev::ends_and_comes_back),
+    ("doctor::names_faults_of_coordinators", doctor::coordinators::faults),
+    ("doctor::names_faults_in_kubernetes", doctor::kubernetes::faults),
+    ("doctor::dropped_udp_and_recovery_are_reported", doctor::links::dropped_udp),
+    ("doctor::rejected_agents_name_the_cause", doctor::links::rejections),
+    ("doctor::listeners_accept_ipv4_and_ipv6", doctor::links::dual_stack),
     ("dev::log_filter_selects_by_span", dev::logs_spans),
     ("dev::signal_during_startup_exits_cleanly", dev::ends_while_starting),
     ("dev::restart_after_kill_recovers_running_workloads", dev::killed_and_comes_back),

@@ -20,10 +20,13 @@ pub enum ClientError {
         /// The problem.
         problem: String,
     },
+    /// The setting that names the server's proxy is invalid.
+    #[error(transparent)]
+    BadProxy(#[from] sign_in::proxy::ProxyError),
     /// There was no response, in spite of retries.
     #[error("can't reach the server at {server}: {cause} (is it running? `tidewater dev` starts one)")]
     Unreachable {
-        /// The address that was tried last.
+        /// The address that was tried last, and its proxy.
         server: String,
         /// The last error.
         cause: String,

@@ -20,6 +20,8 @@ pub struct Context {
     pub identity: Option<String>,
     /// The source of the user's token.
     pub bearer: Bearer,
+    /// The proxy for the server. By default, `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY` apply.
+    pub proxy_url: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -53,6 +55,7 @@ struct NamedCluster {
 #[serde(rename_all = "kebab-case")]
 struct ClusterEntry {
     server: String,
+    proxy_url: Option<String>,
     certificate_authority: Option<PathBuf>,
     certificate_authority_data: Option<String>,
 }
@@ -112,6 +115,7 @@ pub(crate) fn parse(text: &str, path: &Path) -> Result<Context, ConfigError> {
     let bearer = user.token.map(Bearer::Fixed).or(user.token_file.map(beside).map(Bearer::File));
     Ok(Context {
         server: cluster.server,
+        proxy_url: cluster.proxy_url.filter(|url| !url.is_empty()),
         ca: pem("certificate-authority", cluster.certificate_authority_data, cluster.certificate_authority)?,
         identity: certificate.map(|certificate| format!("{certificate}\n{}", key.unwrap_or_default())),
         bearer: bearer.or(user.exec.map(|plugin| plugin.into_bearer(path))).unwrap_or_default(),

@@ -15,6 +15,7 @@ mod objects;
 mod probe;
 mod reply;
 mod retry;
+mod servers;
 mod stream;
 mod submit;
 mod users;
@@ -42,7 +43,7 @@ pub use protocol::{self, api, ids};
 pub use reply::{ObjectOrStatus, Reply};
 pub use reqwest::{Upgraded, Url};
 pub use sign_in::client::ClientTls;
-pub use sign_in::{AccessError, oauth};
+pub use sign_in::{AccessError, oauth, proxy};
 pub use stream::{ByteStream, Watch, WorkloadWatchEvent};
 pub use submit::{ListOptions, Submitted};
 pub use users::{AuditQuery, PermissionQuery};
@@ -50,7 +51,8 @@ pub use wait::phase_of;
 pub use workloads::{LogQuery, Scope, WorkloadExplanation, default_namespace};
 
 use credentials::Bearer;
-use retry::Servers;
+use proxy::Proxies;
+use servers::Servers;
 
 /// The path below which the resources of Tidewater are.
 const ROOT: &[&str] = &["apis", "tidewater.dev", "v1"];
@@ -81,9 +83,10 @@ impl Client {
 
     /// Creates a client with exactly these credentials. Without a CA, it trusts those of this machine.
     pub fn from_context(context: Context) -> Result<Self, ClientError> {
-        let trusts_machine = context.ca.is_none() && context.server.contains("https:");
+        let proxies = context.proxy_url.as_deref().map_or_else(Proxies::from_env, Proxies::from_kubeconfig);
+        let trusts_machine = context.ca.is_none() && (context.server.contains("https:") || proxies.use_tls());
         let tls = ClientTls { trusts_machine, ca: context.ca, identity: context.identity };
-        Self::with_credentials(&context.server, &tls, context.bearer)
+        Self::build(&context.server, &tls, context.bearer, proxies)
     }
 
     /// Creates a client without credentials for a URL, or for several that are separated by commas and tried in turn.
@@ -93,20 +96,25 @@ impl Client {
 
     /// Creates a client with certificates and a source of tokens.
     pub fn with_credentials(urls: &str, tls: &ClientTls, bearer: Bearer) -> Result<Self, ClientError> {
+        Self::build(urls, tls, bearer, Proxies::from_env())
+    }
+
+    fn build(urls: &str, tls: &ClientTls, bearer: Bearer, proxies: Proxies) -> Result<Self, ClientError> {
+        let servers = Servers::parse(urls, &proxies)?;
+        // The limit includes the proxy's own name lookup and connection.
+        let connect_timeout = Duration::from_secs(if servers.have_proxy() { 10 } else { 3 });
         let has_secret = tls.identity.is_some() || !matches!(bearer, Bearer::None);
-        let http = sign_in::client::with_tls(tls)?
+        let http = proxies
+            .apply(sign_in::client::with_tls(tls)?)
             .redirect(if has_secret { Policy::none() } else { Policy::default() })
             .user_agent(concat!("tidewater/", env!("CARGO_PKG_VERSION"), " (labels)"))
-            .connect_timeout(Duration::from_secs(3))
+            .connect_timeout(connect_timeout)
             .tcp_keepalive(Duration::from_secs(15))
-            // In this version, servers are on loopback or in a private network, which proxies don't
-            // reach.
-            .no_proxy()
             .build()
             .map_err(|e| ClientError::BadServer { url: urls.into(), problem: e.to_string() })?;
         Ok(Self {
             http,
-            servers: Servers::parse(urls)?,
+            servers,
             bearer,
             retry_for: Duration::from_secs(20),
             chunk: DEFAULT_PAGE_SIZE,

@@ -1,13 +1,13 @@
 //! Sending requests, with retries at all addresses of the coordinator.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use reqwest::{Method, RequestBuilder, Response, StatusCode, Url};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
+use crate::servers::Server;
 use crate::stream::ByteStream;
 use crate::{Client, ClientError, visible};
 
@@ -19,54 +19,6 @@ const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 /// The maximum pause that a server can request.
 const LONGEST_RETRY_AFTER: Duration = Duration::from_secs(32);
-
-/// The addresses of a federation, and the one that responded last.
-#[derive(Clone)]
-pub(crate) struct Servers {
-    urls: Arc<[Url]>,
-    current: Arc<AtomicUsize>,
-}
-
-impl std::fmt::Debug for Servers {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_list().entries(self.urls.iter().map(without_password)).finish()
-    }
-}
-
-impl Servers {
-    /// Parses a URL, or several that are separated by commas.
-    pub(crate) fn parse(text: &str) -> Result<Self, ClientError> {
-        let urls = text.split(',').map(|one| parse(one.trim())).collect::<Result<Vec<Url>, ClientError>>()?;
-        Ok(Self { urls: urls.into(), current: Arc::default() })
-    }
-
-    /// Returns the address that the next request goes to, for messages.
-    pub(crate) fn current(&self) -> String {
-        without_password(&self.urls[self.current.load(Ordering::Relaxed)])
-    }
-
-    /// Returns each address alone.
-    pub(crate) fn each(&self) -> impl Iterator<Item = Self> {
-        self.urls.iter().map(|url| Self { urls: [url.clone()].into(), current: Arc::default() })
-    }
-}
-
-fn parse(text: &str) -> Result<Url, ClientError> {
-    let bad = |problem: &str| ClientError::BadServer { url: text.into(), problem: problem.into() };
-    let url = Url::parse(text).map_err(|e| bad(&e.to_string()))?;
-    match (url.scheme(), url.host_str()) {
-        ("http" | "https", Some(_)) => Ok(url),
-        _ => Err(bad("it does not begin with http:// or https://")),
-    }
-}
-
-/// Formats an address for messages. It may have the password of a proxy in front of the coordinators.
-fn without_password(server: &Url) -> String {
-    let mut shown = server.clone();
-    // This fails only for URLs that can't have one.
-    let _ = shown.set_password(None);
-    shown.into()
-}
 
 /// Appends a path to the server's URL, which may have a path itself.
 fn url(server: &Url, path: &[&str]) -> Url {
@@ -149,12 +101,12 @@ impl Client {
                 Err(e) => return Ok(failed_try(server, &e)),
             };
             check_status(server, code, retried, &body)?;
-            if is_transient(code, &body) {
-                let error = ClientError::refused(&without_password(server), code.as_u16(), &body, retried);
+            if is_transient(server, code, &body) {
+                let error = ClientError::refused(&server.to_string(), code.as_u16(), &body, retried);
                 return Ok(TryOutcome::Failed { error, pause, arrived: true });
             }
             let body = if self.for_people { visible::in_json(&body).into_owned() } else { body };
-            Ok(TryOutcome::Response(ApiResponse { server: without_password(server), body, warnings }))
+            Ok(TryOutcome::Response(ApiResponse { server: server.to_string(), body, warnings }))
         })
         .await
     }
@@ -167,7 +119,7 @@ impl Client {
                 code.is_success()
             })
             .await?;
-            Ok(opened.map(|response| ByteStream::new(without_password(server), response)))
+            Ok(opened.map(|response| ByteStream::new(server.to_string(), response)))
         })
         .await
     }
@@ -195,22 +147,22 @@ impl Client {
         .await
     }
 
-    async fn begin(&self, method: Method, server: &Url, path: &[&str]) -> Result<RequestBuilder, ClientError> {
+    async fn begin(&self, method: Method, server: &Server, path: &[&str]) -> Result<RequestBuilder, ClientError> {
         let token = self.bearer.token().await?;
-        Ok(token.into_iter().fold(self.http.request(method, url(server, path)), RequestBuilder::bearer_auth))
+        Ok(token.into_iter().fold(self.http.request(method, url(&server.url, path)), RequestBuilder::bearer_auth))
     }
 
     /// Repeats an attempt. It is no `AsyncFn`, whose futures the compiler can't prove to be `Send`.
     async fn until_answered<T, F: Future<Output = Result<TryOutcome<T>, ClientError>>>(
         &self,
-        attempt: impl Fn(Url, bool) -> F,
+        attempt: impl Fn(Server, bool) -> F,
     ) -> Result<T, ClientError> {
         let began = Instant::now();
         // Each request takes its own turns. With a shared cursor, two failures could skip the only healthy server.
         let mut turn = self.servers.current.load(Ordering::Relaxed);
         let (mut backoff, mut may_have_arrived) = (FIRST_PAUSE, false);
         loop {
-            let server = self.servers.urls[turn].clone();
+            let server = self.servers.all[turn].clone();
             let (error, pause, arrived) = match attempt(server, may_have_arrived).await? {
                 TryOutcome::Response(response) => return Ok(response),
                 TryOutcome::Failed { error, pause, arrived } => (error, pause, arrived),
@@ -220,7 +172,7 @@ impl Client {
             if began.elapsed() + pause > self.retry_for {
                 return Err(error);
             }
-            turn = (turn + 1) % self.servers.urls.len();
+            turn = (turn + 1) % self.servers.all.len();
             self.servers.current.store(turn, Ordering::Relaxed);
             tokio::time::sleep(pause).await;
             backoff = (backoff * 2).min(LONGEST_PAUSE);
@@ -231,7 +183,7 @@ impl Client {
 /// Waits for the beginning of a response. The body is only read if the status is not the wanted
 /// one.
 async fn head(
-    server: &Url,
+    server: &Server,
     request: RequestBuilder,
     retried: bool,
     wanted: impl Fn(StatusCode) -> bool,
@@ -251,40 +203,48 @@ async fn head(
     let pause = retry_after(&response);
     let body = tokio::time::timeout(ONE_TRY, response.bytes()).await;
     let body = body.ok().and_then(Result::ok).unwrap_or_default();
-    let error = ClientError::refused(&without_password(server), code.as_u16(), &body, retried);
-    match is_transient(code, &body) {
+    let error = ClientError::refused(&server.to_string(), code.as_u16(), &body, retried);
+    match is_transient(server, code, &body) {
         true => Ok(TryOutcome::Failed { error, pause, arrived: true }),
         false => Err(error),
     }
 }
 
 /// Returns true for statuses after which a retry may succeed.
-fn is_transient(code: StatusCode, body: &[u8]) -> bool {
+fn is_transient(server: &Server, code: StatusCode, body: &[u8]) -> bool {
     // The server fetches an issuer's new key after the first token with it.
     let has_new_key = || String::from_utf8_lossy(body).contains(sign_in::jwt::UNKNOWN_KEY);
-    matches!(code.as_u16(), 429 | 502 | 503 | 504) || (code == StatusCode::UNAUTHORIZED && has_new_key())
+    match code.as_u16() {
+        429 | 502 | 503 | 504 => true,
+        401 => has_new_key(),
+        // Some proxies report an unreachable server like this. A coordinator's own errors are JSON.
+        500 => server.proxy.is_some() && !body.starts_with(b"{"),
+        _ => false,
+    }
 }
 
 /// Returns an error unless the status is a success or transient.
-fn check_status(server: &Url, code: StatusCode, retried: bool, body: &[u8]) -> Result<(), ClientError> {
-    if code.is_success() || is_transient(code, body) {
+fn check_status(server: &Server, code: StatusCode, retried: bool, body: &[u8]) -> Result<(), ClientError> {
+    if code.is_success() || is_transient(server, code, body) {
         return Ok(());
     }
-    Err(ClientError::refused(&without_password(server), code.as_u16(), body, retried))
+    Err(ClientError::refused(&server.to_string(), code.as_u16(), body, retried))
 }
 
-fn unreachable(server: &Url, cause: String) -> ClientError {
-    ClientError::Unreachable { server: without_password(server), cause }
+fn unreachable(server: &Server, cause: String) -> ClientError {
+    let advice =
+        if server.proxy.is_some() { "; check the proxy's credentials and allowed ports, or bypass it" } else { "" };
+    ClientError::Unreachable { server: server.to_string(), cause: cause + advice }
 }
 
-fn failed_try<T>(server: &Url, e: &reqwest::Error) -> TryOutcome<T> {
+fn failed_try<T>(server: &Server, e: &reqwest::Error) -> TryOutcome<T> {
     let cause = match e.is_timeout() {
         true => "the request timed out".to_owned(),
         false => sign_in::client::root_cause(e),
     };
     let is_of_tls = cause.contains("certificate") || cause.contains("fatal alert");
     let error = if is_of_tls {
-        ClientError::Untrusted { server: without_password(server), cause }
+        ClientError::Untrusted { server: server.to_string(), cause }
     } else {
         unreachable(server, cause)
     };
@@ -329,18 +289,6 @@ mod tests {
         assert_eq!(warning(r#"299 tw "say \"a\\b\"" "date""#).unwrap(), r#"say "a\b""#);
         assert_eq!(warning("110 - \"stale\""), None);
         assert_eq!(warning("299"), None);
-    }
-
-    #[test]
-    fn server_address_must_be_http_url() {
-        assert!(parse("http://127.0.0.1:7700").is_ok());
-        for (text, why) in
-            [("127.0.0.1:7700", "relative URL without a base"), ("ftp://a", "it does not begin with http://")]
-        {
-            let error = parse(text).unwrap_err().to_string();
-            assert!(error.contains(why), "{error}");
-        }
-        assert_eq!(Servers::parse("http://a, http://b").unwrap().urls.len(), 2);
     }
 
     #[test]

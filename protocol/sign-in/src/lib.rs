@@ -4,6 +4,7 @@
 pub mod client;
 pub mod jwt;
 pub mod oauth;
+pub mod proxy;
 pub mod secret;
 
 use std::path::Path;

@@ -8,8 +8,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::client::{ClientTls, is_loopback, root_cause, secure_url, with_tls};
+use crate::client::{ClientTls, root_cause, secure_url, with_tls};
 use crate::jwt::Jwt;
+use crate::proxy::Proxies;
 use crate::{AccessError, secret};
 
 /// The time limit of a request to an issuer.
@@ -99,6 +100,7 @@ pub struct DeviceRequest {
 pub struct Provider {
     url: String,
     http: reqwest::Client,
+    proxies: Proxies,
 }
 
 /// An issuer's endpoints, for one client.
@@ -116,8 +118,10 @@ impl Provider {
     /// The URL or the CA is invalid.
     pub fn new(url: &str, ca: Option<String>) -> Result<Self, AccessError> {
         let http = with_tls(&ClientTls { trusts_machine: true, ca, identity: None })?.timeout(TIMEOUT);
-        let http = if is_loopback(&secure_url(url)?) { http.no_proxy() } else { http };
-        Ok(Self { url: url.to_owned(), http: http.build().map_err(|cause| AccessError(root_cause(&cause)))? })
+        secure_url(url)?;
+        let proxies = Proxies::for_issuers();
+        let http = proxies.clone().apply(http).build().map_err(|cause| AccessError(root_cause(&cause)))?;
+        Ok(Self { url: url.to_owned(), http, proxies })
     }
 
     /// Reads the issuer's endpoints.
@@ -156,8 +160,13 @@ impl Provider {
 
     /// Returns the JSON of a response, which may be an error of OAuth.
     async fn send(&self, request: RequestBuilder) -> Result<Value, AccessError> {
-        let unavailable = |cause: reqwest::Error| self.error(format!("it is unavailable: {}", root_cause(&cause)));
-        let (mut response, mut body) = (request.send().await.map_err(unavailable)?, vec![]);
+        let request = request.build().map_err(|cause| self.error(root_cause(&cause)))?;
+        let proxy = self.proxies.for_url(request.url()).map_err(|cause| self.error(cause.to_string()))?;
+        let route = proxy.map(|proxy| format!(" through the proxy {proxy}")).unwrap_or_default();
+        let unavailable =
+            |cause: reqwest::Error| self.error(format!("it is unavailable{route}: {}", root_cause(&cause)));
+        let mut response = self.http.execute(request).await.map_err(unavailable)?;
+        let mut body = vec![];
         while body.len() <= MAX_RESPONSE
             && let Some(chunk) = response.chunk().await.map_err(unavailable)?
         {

@@ -98,7 +98,10 @@ impl TestEnvironment {
         for name in ["TIDEWATER_SERVER", "TIDEWATER_KUBECONFIG", "TIDEWATER_TOKEN", "CLICOLOR_FORCE"] {
             command.env_remove(name);
         }
+        // A developer's proxy can't reach the test bed's nodes.
+        let exempt = std::env::var("NO_PROXY").or_else(|_| std::env::var("no_proxy")).unwrap_or_default();
         command
+            .env("NO_PROXY", format!("{exempt},10.64.0.0/11"))
             .env("XDG_DATA_HOME", self.path("data"))
             .env("XDG_CONFIG_HOME", self.path("config"))
             .current_dir(self.dir.path());

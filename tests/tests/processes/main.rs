@@ -57,6 +57,7 @@ mod pauses;
 mod planes;
 mod pod_policy;
 mod program;
+mod proxies;
 mod readme;
 mod real_node;
 mod relay;
@@ -122,6 +123,7 @@ const TESTS: &[(&str, Test)] = &[
     ("dev::runs_workloads_and_answers_every_command", dev::answers),
     ("sign_in::teams_are_isolated", sign_in::two_teams),
     ("sign_in::coordinator_reloads_files_and_fails_closed", sign_in::of_a_coordinator),
+    ("proxies::client_works_behind_a_proxy", proxies::all_requests),
     ("sign_in::works_in_a_browser", sign_in::in_a_browser),
     ("landing::gangs_start_whole_or_name_their_obstacle", landing::cases::all),
     ("dev::sigterm_stops_workloads_and_restart_retries_them", dev::ends_and_comes_back),

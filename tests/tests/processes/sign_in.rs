@@ -15,33 +15,44 @@ use super::program::{CommandResult, Program};
 use crate::TestResult;
 
 /// A user of the CLI, with a home of their own.
+#[derive(Clone)]
 pub struct User<'a> {
     test_env: &'a TestEnvironment,
     home: PathBuf,
     kubeconfig: PathBuf,
     token: String,
+    variables: Vec<(&'static str, String)>,
 }
 
 impl<'a> User<'a> {
     /// Returns a user with a kubeconfig in the test's folder.
     pub fn new(test_env: &'a TestEnvironment, name: &str, kubeconfig: &str) -> Self {
-        Self { test_env, home: test_env.path(name), kubeconfig: test_env.path(kubeconfig), token: String::new() }
+        Self {
+            test_env,
+            home: test_env.path(name),
+            kubeconfig: test_env.path(kubeconfig),
+            token: String::new(),
+            variables: vec![],
+        }
     }
 
     /// Returns a user with the same kubeconfig and TIDEWATER_TOKEN.
     pub fn with_token(&self, token: &str) -> Self {
-        Self {
-            test_env: self.test_env,
-            home: self.home.clone(),
-            kubeconfig: self.kubeconfig.clone(),
-            token: token.into(),
-        }
+        Self { token: token.into(), ..self.clone() }
     }
 
-    fn command(&self, line: &str) -> Command {
+    /// Returns the same user with an environment variable.
+    pub fn with_variable(&self, name: &'static str, value: &str) -> Self {
+        let mut user = self.clone();
+        user.variables.push((name, value.into()));
+        user
+    }
+
+    /// Returns a command, whose arguments are separated by spaces.
+    pub fn command(&self, line: &str) -> Command {
         let mut command = self.test_env.command(&line.split(' ').collect::<Vec<_>>());
         command.env("XDG_CONFIG_HOME", &self.home).env("TIDEWATER_KUBECONFIG", &self.kubeconfig);
-        command.env("TIDEWATER_TOKEN", &self.token).env("BROWSER", "true");
+        command.env("TIDEWATER_TOKEN", &self.token).env("BROWSER", "true").envs(self.variables.clone());
         command
     }
 

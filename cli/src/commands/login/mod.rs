@@ -42,11 +42,11 @@ pub struct Args {
 
 /// Runs `tidewater login`.
 pub async fn login(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
-    let Context { server, ca, .. } = config(global).find_server()?;
+    let Context { server, ca, proxy_url, .. } = config(global).find_server()?;
     let file = LoginFile::of(&server).context("there is no home directory: set XDG_CONFIG_HOME")?;
     let with = |bearer| {
         connect_with(
-            Context { server: server.clone(), ca: ca.clone(), identity: None, bearer },
+            Context { server: server.clone(), ca: ca.clone(), identity: None, bearer, proxy_url: proxy_url.clone() },
             global,
             PATIENCE_TO_READ,
         )

@@ -52,6 +52,7 @@ mod monitoring;
 mod native_ray;
 mod nodes;
 mod operators;
+mod packages;
 mod paths;
 mod pauses;
 mod planes;
@@ -132,6 +133,8 @@ const TESTS: &[(&str, Test)] = &[
     ("doctor::dropped_udp_and_recovery_are_reported", doctor::links::dropped_udp),
     ("doctor::rejected_agents_name_the_cause", doctor::links::rejections),
     ("doctor::listeners_accept_ipv4_and_ipv6", doctor::links::dual_stack),
+    ("packages::installed_package_runs_jobs_without_checkout", packages::debian),
+    ("packages::release_has_equivalent_image_and_all_files", packages::release),
     ("dev::log_filter_selects_by_span", dev::logs_spans),
     ("dev::signal_during_startup_exits_cleanly", dev::ends_while_starting),
     ("dev::restart_after_kill_recovers_running_workloads", dev::killed_and_comes_back),

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use engine::capacity::Capacity;
+use engine::closed_nodes;
 use engine::commands::Command;
 use engine::plan::{Plan, PlanCache, PlanLimits, PlannerMemory, plan_again};
 use engine::state::State;
@@ -89,6 +90,8 @@ pub struct FinishedPlan {
     /// The time from its request until the plan for which it asks, in ms.
     continues_in_ms: Option<u64>,
     to_archive: Vec<(WorkloadKey, Uid)>,
+    /// The commands for cordoned nodes that have left or returned.
+    departures: Vec<Command>,
     cache: PlanCache,
 }
 
@@ -119,6 +122,7 @@ impl PlanRequest {
             continues_in_ms: plan.memory.next_plan().map(|next| next.0.saturating_sub(at.0)),
             plan,
             to_archive,
+            departures: closed_nodes::departures(&state, &capacity, at),
             cache,
         }
     }
@@ -212,7 +216,8 @@ impl Planner {
     /// Takes a plan, and returns its commands. They must be applied, in this order, before the next plan.
     /// An outdated plan has none.
     pub fn take(&mut self, finished: FinishedPlan, state: &State, now: MonotonicMs) -> Vec<Command> {
-        let FinishedPlan { number, mut plan, explains, has_backlog, continues_in_ms, to_archive, cache } = finished;
+        let FinishedPlan { number, mut plan, explains, has_backlog, continues_in_ms, to_archive, departures, cache } =
+            finished;
         if number != self.number || !self.is_planning {
             return vec![];
         }
@@ -229,6 +234,7 @@ impl Planner {
         self.rests_for_submissions_until = now.plus(rest(1));
         self.has_backlog = has_backlog;
         self.continues_at = self.requested_at.zip(continues_in_ms).map(|(at, ms)| at.plus(ms));
+        commands.extend(departures);
         commands.extend(self.remember(state, now));
         self.last = explains.then(|| Arc::new(plan));
         commands

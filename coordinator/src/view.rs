@@ -86,6 +86,11 @@ pub trait NodeSource {
     fn nodes_after(&self, cluster: &ClusterName, after: Option<&NodeName>, limit: usize) -> (Vec<NodeStatus>, usize) {
         by_name(self.nodes(cluster), after, limit)
     }
+
+    /// Returns when the conditions of nodes were first seen. The latest ones may be missing.
+    fn onsets(&self) -> Arc<crate::fleet::Onsets> {
+        Arc::default()
+    }
 }
 
 /// Returns at most `limit` of the nodes that follow `after` by name, and the number of nodes that

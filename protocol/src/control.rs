@@ -115,7 +115,7 @@ pub enum StopCause {
     Preempted,
     /// Its GPUs were idle for too long, so the workload has failed.
     Idle,
-    /// Its cluster is being drained, and the workload continues elsewhere.
+    /// Its cluster or one of its nodes is being drained, and the workload continues elsewhere.
     Drained,
 }
 
@@ -394,6 +394,12 @@ pub enum CoordinatorMessage {
     Refused {
         /// The reason, and how to resolve it.
         reason: String,
+    },
+    /// The cluster's nodes that operators have cordoned, for pods whose node the scheduler chooses. Every replica
+    /// sends this when they change. A session begins with none.
+    CordonedNodes {
+        /// All of them.
+        nodes: Vec<NodeName>,
     },
 }
 

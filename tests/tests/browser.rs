@@ -377,6 +377,7 @@ impl NodeSource for Fleet {
                 taints: vec![],
                 gpu_condition: None,
                 quarantine: None,
+                cordon: None,
                 state: if (prefix, i) == ("l4", 10) { NodeState::Cordoned } else { NodeState::Ready },
                 source: if prefix == "l4" { Source::Declared } else { Source::Measured },
                 sharing: Sharing::Any,

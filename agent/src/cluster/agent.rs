@@ -5,12 +5,13 @@
 use std::collections::BTreeMap;
 
 use protocol::control::{
-    AgentMessage, AttemptReport, AttemptState, CoordinatorMessage, LaunchOrder, Order, StopCause, StopOrder,
+    AgentMessage, AttemptReport, AttemptState, CoordinatorMessage, LaunchOrder, Order, Price, StopCause, StopOrder,
 };
 use protocol::errors::FailureClass;
 use protocol::ids::{AttemptId, CommandNumber, Incarnation, MonotonicMs, ReplicaId, Term, UnixMs};
 
 use super::attempt::{Assignment, ChangeRecording, Launched, Progress, TrackedAttempt};
+use super::errors::{OpenError, StepError};
 use super::fence;
 use super::inbox::{Inbox, PendingCommand, Receipt};
 use super::interface::{AgentConfig, Input, KubernetesInput, Output};
@@ -22,26 +23,6 @@ use super::size::resize_output;
 use super::table::Table;
 use super::unowned::{self, Unowned};
 use super::uplink::Uplink;
-
-/// An error while opening an agent.
-#[derive(Debug, thiserror::Error)]
-pub enum OpenError {
-    /// The journal failed.
-    #[error(transparent)]
-    Journal(#[from] JournalError),
-}
-
-/// An error of a step. The process must end: only the journal's content counts, and the next start
-/// reads it again.
-#[derive(Debug, thiserror::Error)]
-pub enum StepError {
-    /// The journal failed. The outputs of this step must not be used.
-    #[error(transparent)]
-    Journal(#[from] JournalError),
-    /// An earlier step failed.
-    #[error("the agent's journal has failed: restart the process")]
-    Dead,
-}
 
 struct Session {
     uplink: Uplink,
@@ -209,6 +190,7 @@ impl Agent {
                 self.table.kubernetes_changed(nodes, &gone, now)
             }
             Input::Kubernetes(KubernetesInput::Current { age_ms }) => self.table.kubernetes_current(age_ms, now),
+            Input::Prices(prices) => self.set_prices(prices, now, &mut out),
             // Only on ticks: a pass over all nodes for each node's frame would take quadratic time.
             Input::Tick => self.table.tick(now),
         }
@@ -229,6 +211,16 @@ impl Agent {
         self.disconnected(replica);
         self.sessions.insert(replica, Session { uplink: Uplink::new(self.config.pace), lease_requested_at: now });
         self.send_hello(replica, now, out);
+    }
+
+    /// Announces new prices by joining again, as after a change of the leader. Coordinators of all releases accept that.
+    fn set_prices(&mut self, prices: Vec<Price>, now: MonotonicMs, out: &mut Vec<Output>) {
+        if self.config.cluster.prices != prices {
+            self.config.cluster.prices = prices;
+            for replica in Vec::from_iter(self.sessions.keys().copied()) {
+                self.send_hello(replica, now, out);
+            }
+        }
     }
 
     /// Sends the cluster's identity and all reports, and requests a lease at once: a new leader's
@@ -288,8 +280,10 @@ impl Agent {
             CoordinatorMessage::ReportCommitted { attempt, revision } => {
                 self.acknowledged(attempt, revision, out)?;
             }
-            // The caller displays these. They change nothing here.
-            CoordinatorMessage::Welcome { .. } | CoordinatorMessage::Refused { .. } => {}
+            // The caller handles these. They change nothing here.
+            CoordinatorMessage::Welcome { .. }
+            | CoordinatorMessage::CordonedNodes { .. }
+            | CoordinatorMessage::Refused { .. } => {}
         }
         Ok(())
     }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use protocol::control::{AgentMessage, AttemptState, ClusterInfo, CoordinatorMessage, LaunchOrder};
+use protocol::control::{AgentMessage, AttemptState, ClusterInfo, CoordinatorMessage, LaunchOrder, Price};
 use protocol::ids::{AttemptId, CommandNumber, GroupName, MonotonicMs, NodeName, ReplicaId, Zone};
 use protocol::kubernetes::NodeTraits;
 use protocol::node::NodeClosed;
@@ -192,6 +192,8 @@ pub enum Input {
     },
     /// A change in the cluster's Kubernetes.
     Kubernetes(KubernetesInput),
+    /// The cluster's current prices.
+    Prices(Vec<Price>),
     /// Time passed.
     Tick,
 }

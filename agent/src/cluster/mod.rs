@@ -10,6 +10,7 @@ mod agent;
 mod allocations;
 mod attempt;
 mod bits;
+mod errors;
 mod fence;
 mod inbox;
 mod interface;
@@ -28,8 +29,9 @@ mod uplink;
 #[cfg(test)]
 mod tests;
 
-pub use agent::{Agent, OpenError, StepError};
+pub use agent::Agent;
 pub use attempt::{Assignment, KnownAttempt, KnownLaunch, KnownSize, MemberAssignment, Outline};
+pub use errors::{OpenError, StepError};
 pub use interface::{
     AgentConfig, ClusterNode, DeclaredNode, Input, KubernetesInput, NodePods, Output, PodGpus, PodName,
 };

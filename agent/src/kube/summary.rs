@@ -152,6 +152,8 @@ pub(super) fn node(object: &NodeObject, rules: &[ModelRule]) -> Result<ClusterNo
         labels: reported.map(|(key, value)| (key.clone(), value.clone())).collect(),
         gpu_condition: conditions.find_map(|condition| gpu_condition(&condition.kind, &condition.status)),
         resources: extended.filter_map(|(resource, value)| Some((resource.to_string(), units(value)?))).collect(),
+        is_unschedulable: is_unschedulable(object),
+        fault: fault(object),
     };
     Ok(ClusterNode { name, sku, offer, cpu_milli, memory_mib, max_pods, zone, traits, closed, passed_over })
 }
@@ -183,10 +185,16 @@ pub(super) fn closing_taints(object: &NodeObject) -> Vec<Taint> {
 
 /// Returns the reason why a node takes no new pods.
 fn closed(object: &NodeObject) -> Option<String> {
+    is_unschedulable(object).then(|| "it is cordoned (spec.unschedulable)".to_owned()).or_else(|| fault(object))
+}
+
+fn is_unschedulable(object: &NodeObject) -> bool {
+    object.spec.as_ref().is_some_and(|spec| spec.unschedulable == Some(true))
+}
+
+/// Returns the reason why a node would take no new pods even without a cordon.
+fn fault(object: &NodeObject) -> Option<String> {
     let spec = object.spec.as_ref();
-    if spec.and_then(|s| s.unschedulable) == Some(true) {
-        return Some("it is cordoned (spec.unschedulable)".to_owned());
-    }
     let conditions = object.status.as_ref().and_then(|s| s.conditions.as_deref()).unwrap_or_default();
     if let Some(notice) = notice::of_node(spec.and_then(|s| s.taints.as_deref()).unwrap_or_default(), conditions) {
         return Some(format!("it is about to be shut down: {notice}"));
@@ -199,7 +207,9 @@ fn closed(object: &NodeObject) -> Option<String> {
         }
         None => return Some("its kubelet has not reported that it is ready".to_owned()),
     }
-    let taint = taints(object).find(|taint| CLOSING_TAINTS.iter().any(|prefix| taint.key.starts_with(prefix)))?;
+    let is_of_cordon = |taint: &Taint| taint.key == "node.kubernetes.io/unschedulable" && is_unschedulable(object);
+    let mut others = taints(object).filter(|taint| !is_of_cordon(taint));
+    let taint = others.find(|taint| CLOSING_TAINTS.iter().any(|prefix| taint.key.starts_with(prefix)))?;
     Some(format!("it has the taint {taint}"))
 }
 

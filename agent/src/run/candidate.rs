@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use protocol::control::Price;
 use protocol::identity::Identity;
 use protocol::quic::{Visitors, agent_config};
 use quinn::Endpoint;
@@ -184,6 +185,11 @@ impl PreparedAgent {
             leadership.leads().await?;
         }
         Ok(())
+    }
+
+    /// Replaces the prices, which may have changed while it waited.
+    pub fn set_prices(&mut self, prices: Vec<Price>) {
+        self.config.cluster.prices = prices;
     }
 
     /// Gives up the candidacy.

@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
+use super::cordons::Cordons;
 use super::health::Health;
 use super::nodes::NodeHandle;
 use super::orders::RuntimeOrder;
@@ -107,6 +108,7 @@ impl Core {
         }
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        let mut cordons = Cordons::default();
         while !stop.is_cancelled() {
             self.health.record_step(self.nodes.len(), self.events.len());
             let input = tokio::select! {
@@ -134,6 +136,9 @@ impl Core {
                 },
                 () = stop.cancelled() => return Ok(()),
             };
+            if let Some(nodes) = cordons.observe(&input) {
+                let _ = self.orders.send(RuntimeOrder::Cordon(nodes));
+            }
             let now = clock::monotonic();
             // After a pause of the process, its leadership may have expired by now.
             self.exit_unless_leader();

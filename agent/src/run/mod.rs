@@ -6,6 +6,7 @@
 mod candidate;
 mod certificates;
 mod connector;
+mod cordons;
 pub(crate) mod core;
 mod dial;
 mod fault;
@@ -30,12 +31,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::control::{AttemptState, ClusterInfo};
+use protocol::control::{AttemptState, ClusterInfo, Price};
 use protocol::identity::Identity;
 use protocol::ids::{AttemptId, ClusterName, Incarnation, ReplicaId};
 use protocol::quic::{Address, Credentials, IdentityError, TlsError};
 use quinn::Endpoint;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -173,6 +174,7 @@ pub struct Running {
     pub nodes: Option<SocketAddr>,
     /// The frameworks that can't run, with the reasons.
     pub missing: Vec<(protocol::workload::Framework, String)>,
+    inbox: mpsc::WeakSender<core::CoreEvent>,
     stop: CancellationToken,
     tasks: TaskTracker,
     sampler: Option<Arc<NodeSampler>>,
@@ -309,13 +311,25 @@ async fn start_prepared(
         tasks.spawn(async move { kubernetes.answer_guards(admission, tracker, stop).await });
     }
     let (orders, waiting) = mpsc::unbounded_channel();
-    tasks.spawn(orders::carry_out(runtime.clone(), waiting, inbox, sampler.clone(), stop.clone()));
+    tasks.spawn(orders::carry_out(runtime.clone(), waiting, inbox.clone(), sampler.clone(), stop.clone()));
     let cluster = config.cluster.clone();
     let agent = AgentConfig { follows_kubernetes, ..AgentConfig::new(config.cluster, config.nodes) };
     let core = core::Core::open(journal, agent, recovered, inputs, orders, terms, health)?;
     let thread = core.start(stop.clone()).map_err(system("the core's thread"))?;
     tracing::info!(cluster = %cluster.name, "agent runs");
-    Ok(Running { runtime, cluster, nodes, missing, stop, tasks, sampler, listener, thread, leadership: None })
+    Ok(Running {
+        runtime,
+        cluster,
+        nodes,
+        missing,
+        inbox: inbox.downgrade(),
+        stop,
+        tasks,
+        sampler,
+        listener,
+        thread,
+        leadership: None,
+    })
 }
 
 /// Reads the journal and the runtime's attempts. In Kubernetes, both come from the runtime's
@@ -355,6 +369,19 @@ fn open_journal(place: &Path) -> Result<Journal, StartError> {
 }
 
 impl Running {
+    /// Announces every change of these prices to the coordinators, until the agent stops.
+    pub fn follow_prices(&self, mut prices: watch::Receiver<Vec<Price>>) {
+        let Some(inbox) = self.inbox.upgrade() else { return };
+        self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(async move {
+            loop {
+                let input = Input::Prices(prices.borrow_and_update().clone());
+                if inbox.send(core::CoreEvent::Input(input)).await.is_err() || prices.changed().await.is_err() {
+                    return;
+                }
+            }
+        }));
+    }
+
     /// Stops the agent and leaves its attempts running. The next start or the next replica recovers
     /// them.
     pub async fn stop(mut self) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use protocol::control::{AttemptState, LaunchOrder};
 use protocol::errors::FailureClass;
-use protocol::ids::{AttemptId, CommandNumber, MonotonicMs};
+use protocol::ids::{AttemptId, CommandNumber, MonotonicMs, NodeName};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -55,6 +55,8 @@ pub enum RuntimeOrder {
     },
     /// Gives later pods of an attempt the nodes to which its members have moved.
     Relocate(AttemptId, Assignment),
+    /// Keeps pods that are not pinned off these nodes.
+    Cordon(Vec<NodeName>),
     /// Deletes the record of an attempt.
     Forget(AttemptId),
     /// Requests a full frame from the node role in this process.
@@ -96,6 +98,12 @@ pub async fn carry_out(
             Some(RuntimeOrder::Relocate(attempt, assignment)) => {
                 if let AnyRuntime::Kubernetes(runtime) = &runtime {
                     runtime.relocate(attempt, assignment);
+                }
+                continue;
+            }
+            Some(RuntimeOrder::Cordon(nodes)) => {
+                if let AnyRuntime::Kubernetes(runtime) = &runtime {
+                    runtime.set_cordoned(nodes);
                 }
                 continue;
             }

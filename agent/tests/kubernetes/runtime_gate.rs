@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use agent::cluster::MemberAssignment;
 use agent::runtime::Runtime;
+use agent::runtime::kubernetes::Pin;
 use anyhow::{Context, ensure};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod};
 use k8s_openapi::api::scheduling::v1::PriorityClass;
@@ -40,6 +41,7 @@ pub async fn refusals(binaries: Arc<Binaries>) -> anyhow::Result<()> {
     Box::pin(refused_gang_is_withdrawn_and_evicts_nobody(&client)).await.context("withdrawal")?;
     Box::pin(refused_completion_is_recreated(&client)).await.context("later completion")?;
     Box::pin(pinned_job_outlasts_a_cordon(&client)).await.context("pin")?;
+    Box::pin(unpinned_pods_avoid_cordoned_nodes(&client)).await.context("cordons of Tidewater")?;
     plane.stop();
     Ok(())
 }
@@ -243,5 +245,34 @@ async fn pinned_job_outlasts_a_cordon(client: &Client) -> anyhow::Result<()> {
     gang.nodes().patch(&gang.node(0), &Default::default(), &cordon).await?;
     let end = gang.running.end(gang.order.attempt).await?;
     ensure!(end == AttemptState::Succeeded, "{end:?}");
+    Ok(())
+}
+
+/// Kubernetes closes the planned node, and the only other one that the pod accepts is cordoned in Tidewater.
+async fn unpinned_pods_avoid_cordoned_nodes(client: &Client) -> anyhow::Result<()> {
+    for (number, pin) in [(21, Pin::Preferred), (22, Pin::Planned)] {
+        let mut gang = planned(client, number, 8, [1, 0]).await?;
+        gang.settings.pin = pin;
+        let own = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [gang.node(0), gang.node(1)]});
+        let terms = json!({"nodeSelectorTerms": [{"matchExpressions": [own]}]});
+        let affinity = json!({"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}});
+        hand_in(&mut gang, 2, json!({"affinity": affinity}))?;
+        let unschedulable = |value: bool| Patch::Merge(json!({"spec": {"unschedulable": value}}));
+        gang.nodes().patch(&gang.node(0), &Default::default(), &unschedulable(true)).await?;
+        gang.restart().await?;
+        // Nodes and pods have separate watches.
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        gang.running.runtime.set_cordoned(vec![gang.node(1).parse()?]);
+        gang.running.start(&gang.order).await?;
+        let pod = until("the scheduler has decided", async || {
+            let pod = json!(gang.pods().list(&ListParams::default()).await?.items.first());
+            let is_refused = pod["status"]["conditions"][0]["reason"] == "Unschedulable";
+            Ok((is_refused || pod["spec"]["nodeName"].is_string()).then_some(pod))
+        })
+        .await?;
+        ensure!(pod["spec"]["nodeName"].is_null() && pod["spec"]["affinity"].to_string().contains("NotIn"), "{pod}");
+        gang.nodes().patch(&gang.node(0), &Default::default(), &unschedulable(false)).await?;
+        expect_nodes(&gang, "workers", &[Some(0)]).await?;
+    }
     Ok(())
 }

@@ -143,7 +143,7 @@ async fn edits(args: Args, pools: Vec<PoolConfig>, global: &Global) -> Result<Ve
         Edit::AddNodes { cluster, count, sku, gpus, cpu, memory }
     }));
     edits.extend(args.drain.into_iter().map(|(cluster, node)| match node {
-        Some(node) => Edit::DrainNode { cluster, node },
+        Some(node) => Edit::DrainNode { cluster, node, waits: false },
         None => Edit::DrainCluster { cluster, waits: false },
     }));
     edits.extend(args.uncordon.into_iter().map(|cluster| Edit::OpenCluster { cluster }));

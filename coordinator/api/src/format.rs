@@ -2,9 +2,9 @@
 
 use engine::lifecycle::Phase;
 use engine::reasons::{Grouped, WaitCause, Waiting};
-use engine::state::{Attempt, Cordon, Workload};
+use engine::state::{Attempt, Cordon, NodeCordons, Stopping, Workload};
 use protocol::control::{AttemptState, GroupPlacement, StopCause};
-use protocol::ids::{ClusterName, UnixMs};
+use protocol::ids::{ClusterName, NodeName, UnixMs};
 use protocol::resources::Gpus;
 
 /// Formats a time as RFC 3339 in UTC, with milliseconds.
@@ -35,12 +35,29 @@ pub fn number(number: u64) -> String {
 
 /// Describes a cordoned cluster in one line, with the command that opens it again.
 pub fn cordoned(cluster: &ClusterName, cordon: &Cordon) -> String {
+    format!("cluster {cluster} is {}; `tidewater cluster uncordon {cluster}` opens it again", cordon_state(cordon))
+}
+
+/// Describes a cordoned node in the same way.
+pub(crate) fn cordoned_node(cluster: &ClusterName, node: &NodeName, cordon: &Cordon) -> String {
+    let name = format!("{cluster}/{node}");
+    format!("node {name} is {}; `tidewater nodes uncordon {name}` opens it again", cordon_state(cordon))
+}
+
+/// Describes the cordoned nodes of a cluster in one line, if it has any.
+pub(crate) fn cordoned_nodes(cluster: &ClusterName, cordons: &NodeCordons) -> Option<String> {
+    let mut present = cordons.iter().filter(|(_, entry)| entry.gone_since.is_none());
+    let (node, entry) = present.next()?;
+    Some(match present.count() {
+        0 => cordoned_node(cluster, node, &entry.cordon),
+        more => format!("node {cluster}/{node} and {more} more are cordoned; `tidewater nodes --cordoned` lists them"),
+    })
+}
+
+fn cordon_state(cordon: &Cordon) -> String {
     let how = if cordon.drain.is_some() { "drained" } else { "cordoned" };
     let said = if cordon.reason.is_empty() { String::new() } else { format!(", {}", cordon.reason) };
-    format!(
-        "cluster {cluster} is {how} (since {}{said}); `tidewater cluster uncordon {cluster}` opens it again",
-        timestamp(cordon.since)
-    )
+    format!("{how} (since {}{said})", timestamp(cordon.since))
 }
 
 /// Describes the last reported state of an attempt.
@@ -68,7 +85,9 @@ pub fn attempt_state(state: &AttemptState) -> String {
 /// Describes an attempt, including why it is being stopped.
 pub fn attempt(attempt: &Attempt) -> String {
     let state = attempt.reported.as_ref().map_or_else(|| "sent to the agent".into(), attempt_state);
+    let is_of_node = attempt.stopping.as_ref().is_some_and(|stopping| stopping.drained_node.is_some());
     match (&attempt.stop, attempt.ended_at) {
+        (Some((_, StopCause::Drained)), None) if is_of_node => format!("{state}; stopping (its node is drained)"),
         (Some((_, cause)), None) => format!("{state}; stopping ({})", stop_cause(*cause)),
         _ => state,
     }
@@ -84,6 +103,15 @@ pub fn requester(cause: StopCause, by: &str) -> String {
         (StopCause::Drained, reason) => format!("the drain of its cluster ({reason})"),
         (StopCause::Idle, _) => "its idleTimeout".into(),
         (StopCause::Orphaned, _) => "the coordinator".into(),
+    }
+}
+
+/// Names who requested a recorded stop.
+pub(crate) fn requester_of(cause: StopCause, stopping: &Stopping) -> String {
+    match (cause, &stopping.drained_node, stopping.by.as_str()) {
+        (StopCause::Drained, Some(node), "") => format!("the drain of node {node}"),
+        (StopCause::Drained, Some(node), reason) => format!("the drain of node {node} ({reason})"),
+        (_, _, by) => requester(cause, by),
     }
 }
 

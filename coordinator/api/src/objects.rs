@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use engine::lifecycle::Phase;
 use engine::reasons::Waiting;
-use engine::state::{Attempt, Cluster, Drain, DrainEffect, TimelineEntry, Workload};
+use engine::state::{Attempt, Cluster, Cordon, Drain, DrainEffect, TimelineEntry, Workload};
 use protocol::api::{
     API_VERSION, AttemptStatus, ClusterObject, ClusterStatus, CordonStatus, DeviceStatus, DrainStatus, Metadata,
     MomentStatus, NodeStatus, SizeStatus, WorkloadObject, WorkloadStatus,
@@ -177,7 +177,7 @@ fn attempt(workload: &Workload, attempt: &Attempt) -> AttemptStatus {
             _ => None,
         },
         stop: attempt.stop.zip(attempt.stopping.as_ref()).map(|((_, cause), stopping)| protocol::api::StopStatus {
-            requested_by: format::requester(cause, &stopping.by),
+            requested_by: format::requester_of(cause, stopping),
             requested_at: format::timestamp(stopping.at),
             grace_period: workload.grace_period(attempt),
             killed: stopping.was_killed,
@@ -225,12 +225,10 @@ pub fn cluster(view: &View<'_>, cluster: &Cluster, tenant: Option<&Session>) -> 
                 .clusters
                 .get(name)
                 .map_or_else(Vec::new, |frame| gpu_warnings(name, &frame.nodes)),
-            cordon: cluster.cordon.as_ref().map(|cordon| CordonStatus {
-                since: format::timestamp(cordon.since),
-                reason: cordon.reason.clone(),
-                message: format::cordoned(name, cordon),
-                drain: cordon.drain.as_ref().map(|drain| drain_status(view, name, drain, tenant)),
-            }),
+            cordon: cluster
+                .cordon
+                .as_ref()
+                .map(|cordon| cordon_status(view, (name, None), cordon, view.state.live_in(name), tenant)),
         },
     }
 }
@@ -256,8 +254,33 @@ fn policy_warning(view: &View<'_>, cluster: &ClusterName) -> Option<String> {
     })
 }
 
+/// Returns the cordon of a cluster or of one of its nodes. `live` are the attempts there.
+pub(crate) fn cordon_status<'a>(
+    view: &View<'_>,
+    (cluster, node): (&ClusterName, Option<&NodeName>),
+    cordon: &Cordon,
+    live: impl Iterator<Item = (&'a Workload, &'a Attempt)>,
+    tenant: Option<&Session>,
+) -> CordonStatus {
+    CordonStatus {
+        since: format::timestamp(cordon.since),
+        reason: cordon.reason.clone(),
+        message: match node {
+            Some(node) => format::cordoned_node(cluster, node, cordon),
+            None => format::cordoned(cluster, cordon),
+        },
+        drain: cordon.drain.as_ref().map(|drain| drain_status(view, node, drain, live, tenant)),
+    }
+}
+
 /// Returns the progress of a drain.
-fn drain_status(view: &View<'_>, cluster: &ClusterName, drain: &Drain, tenant: Option<&Session>) -> DrainStatus {
+fn drain_status<'a>(
+    view: &View<'_>,
+    node: Option<&NodeName>,
+    drain: &Drain,
+    live: impl Iterator<Item = (&'a Workload, &'a Attempt)>,
+    tenant: Option<&Session>,
+) -> DrainStatus {
     let mut status = DrainStatus {
         since: format::timestamp(drain.since),
         force: drain.force,
@@ -269,8 +292,8 @@ fn drain_status(view: &View<'_>, cluster: &ClusterName, drain: &Drain, tenant: O
         unseen: vec![],
         unseen_count: 0,
     };
-    for (workload, attempt) in view.state.live_in(cluster) {
-        let (names, count) = match drain.effect_on(workload, attempt) {
+    for (workload, attempt) in live {
+        let (names, count) = match drain.effect_at(node, workload, attempt) {
             DrainEffect::MustEnd => {
                 status.to_end += 1;
                 continue;
@@ -329,6 +352,7 @@ pub fn nodes(view: &View<'_>, cluster: &ClusterName, limit: usize) -> Vec<NodeSt
                 taints: node.taints().iter().map(ToString::to_string).collect(),
                 gpu_condition: node.traits.as_ref().and_then(|traits| traits.gpu_condition.clone()),
                 quarantine: None,
+                cordon: None,
                 source: node.source,
                 sharing: node.sharing,
                 devices: of(DeviceState::Held, held)

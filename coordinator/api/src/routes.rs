@@ -9,6 +9,7 @@ use axum::routing::{MethodFilter, on};
 use protocol::access::Role::{self, Admin, Operator, Submitter, Viewer};
 
 use self::Needs::{Everywhere, InNamespace, Nothing, SignIn, Somewhere};
+use crate::fleet::nodes;
 use crate::operations::{retention, revocations, upgrade, upkeep};
 use crate::sign_in::{audit, identity, tokens, web};
 use crate::workloads::{bulk, forecast};
@@ -144,6 +145,21 @@ fn of_fleet(routes: Routes) -> Routes {
         .on("POST …/clusters/{name}/cordon", ("cordon", "clusters"), Everywhere(Operator), cordons::cordon)
         .on("POST …/clusters/{name}/uncordon", ("uncordon", "clusters"), Everywhere(Operator), cordons::uncordon)
         .on("POST …/clusters/{name}/drain", ("drain", "clusters"), Everywhere(Operator), cordons::drain)
+        .on("GET /nodes", ("list", "nodes"), Somewhere(Viewer), nodes::list)
+        .on("GET …/clusters/{name}/nodes/{node}", ("get", "nodes"), Somewhere(Viewer), nodes::get)
+        .on(
+            "POST …/clusters/{name}/nodes/{node}/cordon",
+            ("cordon", "nodes"),
+            Everywhere(Operator),
+            cordons::cordon_node,
+        )
+        .on(
+            "POST …/clusters/{name}/nodes/{node}/uncordon",
+            ("uncordon", "nodes"),
+            Everywhere(Operator),
+            cordons::uncordon_node,
+        )
+        .on("POST …/clusters/{name}/nodes/{node}/drain", ("drain", "nodes"), Everywhere(Operator), cordons::drain_node)
         .on(
             "POST …/clusters/{name}/nodes/{node}/unquarantine",
             ("unquarantine", "nodes"),

@@ -62,6 +62,7 @@ async fn drain_reports_progress() {
     let workload = api.get("/apis/tidewater.dev/v1/namespaces/default/workloads/a").await.json();
     let uid = workload["metadata"]["uid"].as_str().unwrap().parse().unwrap();
     let end = DrainEnd {
+        node: None,
         term: Term(core.handle.read(coordinator::handle::Consistency::Stale, |v| v.state.term.0).await.unwrap()),
         key: api_core::key("default/a"),
         uid,
@@ -136,9 +137,55 @@ async fn quarantine_shows_reason_and_can_be_lifted() {
     assert!(message.ends_with("`tidewater cluster unquarantine eu-1 n-1` lifts that"), "{message}");
     assert_eq!(shown["failures"][1]["workload"], "default/b");
     assert_eq!(shown["failures"][1]["message"], "no sandbox");
+    assert_eq!(api.get("/nodes?quarantined").await.json()["items"][0]["conditions"][0]["since"], shown["since"]);
     assert_eq!(post(&api, &format!("{EU}/nodes/n-9/unquarantine"), json!({})).await["code"], 404);
     post(&api, &format!("{EU}/nodes/n-1/unquarantine?dryRun=All"), json!({})).await;
     assert_eq!(quarantine().await, shown);
     assert_eq!(post(&api, &format!("{EU}/nodes/n-1/unquarantine"), json!({})).await["status"], "Success");
     assert_eq!(quarantine().await, Value::Null);
+}
+
+#[tokio::test]
+async fn node_drain_is_checked_and_reports_progress() {
+    let (core, api) = one_cluster().await;
+    core.handle.propose(Command::RaiseLevel { to: engine::Level(7) }).await.unwrap();
+    api.post_yaml(&batch("a", 1, 4)).await;
+    core.place().await;
+    let node = format!("{EU}/nodes/n-1");
+    assert_eq!(post(&api, &format!("{EU}/nodes/n-9/drain"), json!({})).await["code"], 404);
+    assert_eq!(post(&api, &format!("{node}/drain"), json!({"maxAtOnce": 0})).await["code"], 400);
+    assert_eq!(post(&api, &format!("{node}/drain?dryRun=All"), json!({})).await["conditions"][0]["type"], "Draining");
+    assert_eq!(api.get(&node).await.json()["conditions"], json!([]));
+    assert_eq!(post(&api, &format!("{node}/drain"), json!({})).await["cordon"]["drain"]["toEnd"], 1);
+    assert_eq!(api.get(EU).await.json()["status"]["gpus"]["H100"]["free"], 0);
+    core.report("default/a", AttemptState::Succeeded).await;
+    assert_eq!(api.get(&node).await.json()["conditions"][0]["type"], "Drained");
+}
+
+#[tokio::test]
+async fn large_fleet_is_filtered_and_paged() {
+    let (core, api) = one_cluster().await;
+    core.handle.propose(Command::RaiseLevel { to: engine::Level(7) }).await.unwrap();
+    let mut nodes: Vec<_> = (0..6_000).rev().map(|n| node(&format!("g-{n:04}"), Some("H100"), 8)).collect();
+    nodes[0].sick = 2;
+    core.join(info("eu", "eu-west", &["H100"]), nodes).await;
+    post(&api, &format!("{EU}/nodes/n-1/cordon"), json!({})).await;
+    let names = async |query: &str| {
+        let mut names = vec![];
+        let mut token = String::new();
+        loop {
+            let page = api.get(&format!("/nodes?{query}&continue={token}")).await.json();
+            names
+                .extend(page["items"].as_array().unwrap().iter().map(|node| node["name"].as_str().unwrap().to_owned()));
+            let Some(next) = page["metadata"]["continue"].as_str() else { return names };
+            token = next.to_owned();
+        }
+    };
+    let all = names("limit=2000").await;
+    assert!(all.len() == 6_001 && all.is_sorted_by(|a, b| a < b));
+    assert_eq!(names("unhealthy&cordoned&limit=1").await, ["g-5999", "n-1"]);
+    assert_eq!(names("cluster=eu-1").await, ["n-1"]);
+    assert!(names("quarantined").await.is_empty());
+    assert_eq!(api.get("/nodes?unhealthy").await.json()["items"][0]["conditions"][0]["reason"], "2 sick GPUs");
+    assert_eq!(api.get("/nodes?cluster=eu-9").await.json()["code"], 404);
 }

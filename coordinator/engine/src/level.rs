@@ -30,6 +30,7 @@
 //! | | | preemptions carry their entitlements; claims; minimum run times; fair shares of users |
 //! | | | tokens are recorded with their creators, and always count against these; retention |
 //! | | | `minRunTime` and `order: fairShare` of pools |
+//! | | | cordons and drains of nodes |
 
 use std::fmt;
 

@@ -12,6 +12,7 @@ pub mod access;
 mod activity;
 pub mod ahead;
 pub mod capacity;
+pub mod closed_nodes;
 pub mod commands;
 pub mod data;
 pub mod effects;

@@ -4,10 +4,8 @@
 //! place that their workloads avoid, until those of several users agree. And if many nodes fail alike, the fault is
 //! not theirs: only a part of a cluster is quarantined at a time. That depends on its nodes, which are not in the log.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use protocol::capacity::NodeState;
 use protocol::ids::{AttemptNumber, ClusterName, NodeName, UnixMs};
 
 use crate::capacity::{Capacity, NodeCapacity};
@@ -82,18 +80,6 @@ fn in_fleet<'a>(
         let nodes = capacity.clusters.get(name).map_or(&[][..], |frame| &frame.nodes);
         in_force(cluster, nodes, now).into_iter().map(move |node| (name, node))
     })
-}
-
-/// Returns the capacity in which the nodes that are closed to everyone accept no members.
-pub(crate) fn usable<'c>(state: &State, capacity: &'c Capacity, at: UnixMs) -> Cow<'c, Capacity> {
-    let mut usable = Cow::Borrowed(capacity);
-    for (cluster, closed) in in_fleet(state, capacity, state.now.max(at)).filter(|(_, n)| n.scope == Scope::Everyone) {
-        let nodes = usable.to_mut().clusters.get_mut(cluster).into_iter().flat_map(|frame| &mut frame.nodes);
-        for node in nodes.filter(|node| node.name == *closed.name && node.state == NodeState::Ready) {
-            node.state = NodeState::Cordoned;
-        }
-    }
-    usable
 }
 
 /// Returns when the next quarantine ends.

@@ -24,6 +24,7 @@ mod levels;
 mod lifecycle;
 mod lists;
 mod manifests;
+mod node_cordons;
 mod packing;
 mod plan_cache;
 mod promises;

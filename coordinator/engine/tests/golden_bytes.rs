@@ -139,7 +139,8 @@ fn commands() -> Vec<(&'static str, Command)> {
     let grant = GrantCredit { term: Term(3), pool: script::pool("research"), grant: Some(credit) };
     let reason = || "its lease ends".to_owned();
     let drain = Cordoning::Drain { reason: Some(reason()), force: true, max_at_once: Some(2) };
-    let drained = DrainEnd { term: Term(3), key: key("a"), uid: uid("a"), attempt, cluster: cluster("eu-1") };
+    let drained =
+        DrainEnd { term: Term(3), key: key("a"), uid: uid("a"), attempt, cluster: cluster("eu-1"), node: None };
     let item = Submission { key: key("a"), uid: uid("a"), spec: spec.clone().into(), metadata: None };
     let fence = Fence { term: Term(3), key: key("a"), uid: uid("a"), attempt };
     let token_key = PublicKey { x: [1; 32], y: [254; 32] };

@@ -7,15 +7,18 @@
 
 use std::path::{Path, PathBuf};
 
+use engine::commands::{Cordoning, GONE_NODE_MS};
 use engine::{Command, Level, State};
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::TestRunner;
 use protocol::codec::{decode_record, encode_record};
-use protocol::ids::{LogIndex, UnixMs};
+use protocol::ids::{CommandNumber, Incarnation, LogIndex, UnixMs};
 use record::Record;
 
 use crate::support::histories::History;
+use crate::support::one_cluster::OneCluster;
 use crate::support::operations::{draining, editing, lending, stretching};
+use crate::support::{batch, cluster, group, info, key, uid};
 
 const LEVELS: [Level; 7] = [Level(1), Level(2), Level(3), Level(4), Level(5), Level(6), Level(7)];
 /// The number of commands between two hashes.
@@ -69,6 +72,30 @@ fn log_replay_is_stable_at_every_level() {
     }
 }
 
+/// Returns a log in which nodes are drained, depart and lose their cordons.
+fn node_drain() -> Vec<(UnixMs, Command)> {
+    let mut world = OneCluster::new(2, 8, &[], 0);
+    let spec = batch(vec![group("w", 2, 64, 512, 8, &["H100"])]).into();
+    let info = info("eu-1", "eu-west");
+    let mut log = vec![
+        Command::BeginTerm { term: world.state.term },
+        Command::Join { info, incarnation: Incarnation(1), last_command: CommandNumber(0), attempts: vec![] },
+        Command::Submit { key: key("a"), uid: uid("a"), spec },
+    ];
+    world.apply(log[2].clone()).unwrap();
+    log.push(Command::Bind(Box::new(world.plan().bindings.remove(0))));
+    for node in ["n0", "n1"] {
+        let to = Cordoning::Drain { reason: Some("fans".into()), force: false, max_at_once: Some(1) };
+        let drain = Command::CordonNode { cluster: cluster("eu-1"), node: node.parse().unwrap(), to };
+        world.apply(drain.clone()).unwrap();
+        log.push(drain);
+    }
+    log.push(Command::EndDrained(Box::new(world.plan().drains.remove(0))));
+    let gone = Command::NodesGone { cluster: cluster("eu-1"), nodes: ["n1".parse().unwrap()].into() };
+    log.push(gone.clone());
+    log.into_iter().map(|command| (UnixMs(0), command)).chain([(UnixMs(GONE_NODE_MS), gone)]).collect()
+}
+
 #[test]
 #[ignore = "writes the log of the latest level"]
 fn write_latest_level_fixtures() {
@@ -84,6 +111,7 @@ fn write_latest_level_fixtures() {
         history.settle().unwrap();
         logs.extend(history.log);
     }
+    logs.push(node_drain());
     let logs = Logs { logs };
     std::fs::write(place(Level::LATEST, "log"), encode_record(&logs).unwrap()).unwrap();
     std::fs::write(place(Level::LATEST, "txt"), hashes(Level::LATEST, &logs)).unwrap();

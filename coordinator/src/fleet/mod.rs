@@ -4,6 +4,7 @@
 mod columns;
 mod facts;
 mod freshness;
+mod health;
 mod intake;
 mod query;
 #[cfg(test)]
@@ -21,6 +22,7 @@ use protocol::kubernetes::FactsFrame;
 use columns::CapacityTable;
 use facts::FactsIntake;
 use freshness::Freshness;
+pub use health::{Onsets, Symptoms};
 pub use intake::IntakeError;
 
 /// The capacity stream of a cluster.
@@ -47,6 +49,9 @@ pub struct Fleet {
     streams: BTreeMap<ClusterName, Stream>,
     /// The planner's view, which [`Fleet::capacity`] updates.
     view: Capacity,
+    onsets: Arc<Onsets>,
+    /// When `onsets` is next updated.
+    health_due_at: MonotonicMs,
 }
 
 impl Fleet {

@@ -1,11 +1,13 @@
 //! Nodes with their individual devices, for the API and pages.
 
+use std::sync::Arc;
+
 use protocol::api::{DeviceStatus, NodeStatus};
 use protocol::capacity::MEMORY_UNKNOWN;
 use protocol::ids::{ClusterName, NodeName};
 
-use super::Fleet;
 use super::columns::CapacityTable;
+use super::{Fleet, Onsets};
 
 impl Fleet {
     fn table(&self, cluster: &ClusterName) -> Option<&CapacityTable> {
@@ -53,6 +55,7 @@ fn show(table: &CapacityTable, rows: impl Iterator<Item = usize>) -> Vec<NodeSta
         taints: columns.traits_of(row).iter().flat_map(|traits| &traits.taints).map(ToString::to_string).collect(),
         gpu_condition: columns.traits_of(row).and_then(|traits| traits.gpu_condition.clone()),
         quarantine: None,
+        cordon: None,
         source: columns.source[row],
         sharing: columns.sharing[row],
         devices: table.devices_of(row).map(device).collect(),
@@ -73,5 +76,9 @@ impl crate::handle::NodeSource for Fleet {
 
     fn nodes_after(&self, cluster: &ClusterName, after: Option<&NodeName>, limit: usize) -> (Vec<NodeStatus>, usize) {
         self.nodes_by_name(cluster, after, limit)
+    }
+
+    fn onsets(&self) -> Arc<Onsets> {
+        Arc::clone(&self.onsets)
     }
 }

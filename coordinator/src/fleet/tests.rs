@@ -307,3 +307,21 @@ proptest! {
         prop_assert_eq!(fleet.nodes(&cluster(), usize::MAX), fresh.nodes(&cluster(), usize::MAX));
     }
 }
+
+#[test]
+fn onset_lasts_until_recovery() {
+    let mut fleet = Fleet::default();
+    for (sequence, state, since) in [
+        (1, NodeState::Stale, Some(10_000)),
+        (2, NodeState::Stale, Some(10_000)),
+        (3, NodeState::Ready, None),
+        (4, NodeState::Stale, Some(40_000)),
+    ] {
+        let now = sequence * 10_000;
+        let mut frame = snapshot(sequence, &[1, 1]);
+        frame.columns.state[1] = state;
+        take(&mut fleet, 1, CapacityFrame::Snapshot(frame), now).unwrap();
+        fleet.check_health(crate::replica::Now { mono: MonotonicMs(now), unix: UnixMs(now) });
+        assert!(fleet.onsets.values().map(|at| at.0).eq(since));
+    }
+}

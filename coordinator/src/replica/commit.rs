@@ -185,6 +185,11 @@ impl Replica {
         }
         let actions = self.sessions.committed(now.mono, action, applied.effects);
         self.carry_out(now, actions);
+        if matches!(action, Command::CordonNode { .. }) {
+            // The agent must know before the next launch.
+            let actions = self.sessions.announce_cordons(&self.state);
+            self.carry_out(now, actions);
+        }
         if matches!(action, Command::RemoveCluster { .. }) {
             // This can't wait for the next tick: if the cluster is readmitted before that, its
             // agent would keep a session in which it never joins.

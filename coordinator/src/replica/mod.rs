@@ -219,6 +219,7 @@ enum PlannedCommand {
     Archive,
     GrantCredit(Term, PoolName),
     EndDrained(Term, Uid),
+    NodesGone(ClusterName),
 }
 
 /// Returns how the planner tracks a command. `None` if no plan contains such commands. The match
@@ -233,6 +234,7 @@ fn planned(command: &Command) -> Option<PlannedCommand> {
         Command::Archive { .. } => Some(PlannedCommand::Archive),
         Command::GrantCredit(raising) => Some(PlannedCommand::GrantCredit(raising.term, raising.pool.clone())),
         Command::EndDrained(end) => Some(PlannedCommand::EndDrained(end.term, end.uid)),
+        Command::NodesGone { cluster, .. } => Some(PlannedCommand::NodesGone(cluster.clone())),
         Command::BeginTerm { .. }
         | Command::Submit { .. }
         | Command::SubmitList { .. }
@@ -261,6 +263,7 @@ fn planned(command: &Command) -> Option<PlannedCommand> {
         | Command::SetData { .. }
         | Command::DeleteData { .. }
         | Command::Cordon { .. }
+        | Command::CordonNode { .. }
         | Command::RemoveCluster { .. }
         | Command::Fence(_)
         | Command::SetTokenKey { .. }
@@ -476,6 +479,8 @@ impl Replica {
         self.expire(now);
         let mut actions = self.sessions.reject_removed(&self.state);
         actions.extend(self.sessions.tick(&self.state, now.mono));
+        actions.extend(self.sessions.announce_cordons(&self.state));
+        self.fleet.check_health(now);
         self.status.agent_setups = self.sessions.setups().clone();
         self.status.newer_cluster = self.sessions.newer_cluster().cloned();
         self.carry_out(now, actions);

@@ -5,6 +5,7 @@
 //! returns. Every replica has sessions, for capacity. Only the leader lets clusters join, grants
 //! leases, sends commands, and declares clusters lost.
 
+mod cordons;
 mod fences;
 mod join;
 mod leases;
@@ -18,7 +19,7 @@ use std::sync::Arc;
 use engine::commands::{Command, Refusal};
 use engine::effects::Effect;
 use engine::level::Level;
-use engine::state::State;
+use engine::state::{NodeCordons, State};
 use protocol::capacity::CapacityFrame;
 use protocol::control::{AgentMessage, AgentSetup, AttemptReport, ClusterInfo, CoordinatorMessage};
 use protocol::ids::{ClusterName, CommandNumber, Incarnation, MonotonicMs, ReplicaId, Term};
@@ -99,6 +100,8 @@ struct Session {
     /// The highest command number sent since the join. The stream keeps the order, so lower ones
     /// are not sent again.
     sent: CommandNumber,
+    /// The cordons of nodes that the agent was told in this session.
+    cordons: Arc<NodeCordons>,
 }
 
 /// All sessions of this replica.
@@ -183,7 +186,8 @@ impl Sessions {
         }
         let (hello, ask_again_at) = (None, None);
         let (join_proposed, joined, sent) = (false, false, CommandNumber(0));
-        self.sessions.insert(id, Session { cluster, hello, join_proposed, ask_again_at, joined, sent });
+        self.sessions
+            .insert(id, Session { cluster, hello, join_proposed, ask_again_at, joined, sent, cordons: Arc::default() });
         actions
     }
 
@@ -232,6 +236,7 @@ impl Sessions {
                 session.hello = Some(Hello { info: cluster, incarnation, last_command, attempts, term });
                 session.reset();
                 let mut actions = vec![SessionAction::Send(id, CoordinatorMessage::Welcome { replica: self.replica })];
+                actions.extend(session.announce_cordons(id, state));
                 actions.extend(self.propose_join(state, id));
                 actions
             }

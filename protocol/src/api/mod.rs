@@ -5,6 +5,7 @@ pub mod dashboard;
 mod forecast;
 pub mod host;
 mod metadata;
+mod nodes;
 mod quarantine;
 pub mod reasons;
 mod restore;
@@ -27,6 +28,7 @@ use crate::workload::{Framework, WorkloadSpec};
 pub use audit::AuditEvent;
 pub use forecast::{Ended, Forecast};
 pub use metadata::{ClientMetadata, MAX_METADATA, Metadata};
+pub use nodes::{FleetNode, NodeCondition, NodeConditionKind};
 pub use quarantine::{NodeFailureStatus, QuarantineStatus};
 pub use reasons::Explanation;
 pub use restore::{InDoubtWorkload, RestoreStatus, UnknownAttempt};
@@ -305,7 +307,7 @@ pub struct CapacityAnswer {
     /// With `gang=N`: the number of gangs that fit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gang: Option<GangFit>,
-    /// Clusters whose capacity doesn't count because they are cordoned. Each has one line, with the
+    /// Clusters and nodes whose capacity doesn't count because they are cordoned. Each cluster has one line, with the
     /// way to change that.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cordoned: Vec<String>,
@@ -378,6 +380,9 @@ pub struct NodeStatus {
     /// Its quarantine, if different workloads failed there recently.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quarantine: Option<QuarantineStatus>,
+    /// Its cordon, if an operator has set one in Tidewater. The progress of a drain is only in [`FleetNode`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cordon: Option<CordonStatus>,
     /// The source of its device data.
     pub source: Source,
     /// The sharing mode of its devices.

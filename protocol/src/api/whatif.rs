@@ -46,6 +46,9 @@ pub enum Edit {
         cluster: ClusterName,
         /// The node.
         node: NodeName,
+        /// Whether it waits for workloads that may not be preempted, as without `--force`.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        waits: bool,
     },
     /// A cluster is drained, as by `tidewater cluster drain --force`.
     DrainCluster {

@@ -28,6 +28,14 @@ pub struct NodeTraits {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[n(4, default)]
     pub gpu_taints: Vec<Taint>,
+    /// True if it is cordoned in Kubernetes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[n(5, default)]
+    pub is_unschedulable: bool,
+    /// Any other reason why it takes no pods, such as a kubelet that is not ready.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[n(6, default)]
+    pub fault: Option<String>,
 }
 
 /// A taint of a node.

@@ -61,6 +61,17 @@ fn unschedulable_node_reports_reason() {
 }
 
 #[test]
+fn cordon_and_fault_are_reported_separately() {
+    let spec =
+        json!({"unschedulable": true, "taints": [{"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule"}]});
+    for ready in ["True", "False"] {
+        let status = json!({"conditions": [{"type": "Ready", "status": ready}]});
+        let traits = node(json!({"spec": spec, "status": status})).unwrap().traits;
+        assert_eq!((traits.is_unschedulable, traits.fault.is_some()), (true, ready == "False"));
+    }
+}
+
+#[test]
 fn invalid_quantity_error_names_node_and_field() {
     let error = node(json!({"status": {"allocatable": {"memory": "lots"}}})).unwrap_err();
     assert_eq!(

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Pod;
 use protocol::control::GroupPlacement;
+use protocol::ids::NodeName;
 use serde_json::{Value, json};
 
 use super::labels::{CAPACITY_GATE, PINNED_NODE, PREFERRED_NODE};
-use super::manifests::{PREFERRED, REQUIRED, node_term};
+use super::manifests::{PREFERRED, REQUIRED, narrowed, node_term, without_nodes};
 use super::pods::{annotation, completion_index, gates, name_of, node_of, pinned_node};
 
 /// A pod that has passed the gate and still needs capacity.
@@ -63,36 +64,32 @@ pub(super) fn assign<'a>(
 
 /// How a released pod is tied to its node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Tie {
+pub(super) enum Tie<'a> {
     /// It runs nowhere else.
     Pinned,
-    /// It may use any node that its template allows.
-    Preferred,
+    /// It may use any node that its template allows, except these.
+    Preferred(&'a [NodeName]),
 }
 
 /// Returns the merge patch that gives a pod its node and removes the gate. It applies only to this version of the pod.
-pub(super) fn release_patch(pod: &Pod, node: &str, tie: Tie) -> Value {
+pub(super) fn release_patch(pod: &Pod, node: &str, tie: Tie<'_>) -> Value {
     let own = json!(pod.spec.as_ref().and_then(|spec| spec.affinity.as_ref()?.node_affinity.as_ref()));
     let items = |list: &Value| list.as_array().cloned().unwrap_or_default();
     let term = node_term(node);
+    let required = items(&own[REQUIRED]["nodeSelectorTerms"]);
     let (affinity, annotations) = match tie {
         Tie::Pinned => {
-            let mut terms = items(&own[REQUIRED]["nodeSelectorTerms"]);
-            // The API server only allows appending to terms. An empty one matches no node, and must stay empty.
-            let has_conditions =
-                |own: &&mut Value| !own["matchExpressions"][0].is_null() || !own["matchFields"][0].is_null();
-            for own in terms.iter_mut().filter(has_conditions) {
-                own["matchFields"] = [items(&own["matchFields"]), items(&term["matchFields"])].concat().into();
-            }
-            if terms.is_empty() {
-                terms.push(term);
-            }
+            let terms = narrowed(required, term);
             (json!({REQUIRED: {"nodeSelectorTerms": terms}}), json!({PINNED_NODE: node, PREFERRED_NODE: null}))
         }
-        Tie::Preferred => {
+        Tie::Preferred(cordoned) => {
             let mut terms = items(&own[PREFERRED]);
             terms.push(json!({"weight": 100, "preference": term}));
-            (json!({PREFERRED: terms}), json!({PINNED_NODE: null, PREFERRED_NODE: node}))
+            let mut affinity = json!({PREFERRED: terms});
+            if !cordoned.is_empty() {
+                affinity[REQUIRED] = json!({"nodeSelectorTerms": without_nodes(required, cordoned)});
+            }
+            (affinity, json!({PINNED_NODE: null, PREFERRED_NODE: node}))
         }
     };
     let other_gates: Vec<_> = gates(pod).iter().filter(|gate| gate.name != CAPACITY_GATE).collect();

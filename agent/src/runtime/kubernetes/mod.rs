@@ -67,7 +67,7 @@ use std::time::Duration;
 
 use kube::Client;
 use protocol::control::{AttemptState, LaunchOrder};
-use protocol::ids::{AttemptId, CommandNumber, MonotonicMs};
+use protocol::ids::{AttemptId, CommandNumber, MonotonicMs, NodeName};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -174,6 +174,11 @@ impl KubernetesRuntime {
         if let Some(handle) = self.shared.lock_attempts().get(&attempt) {
             handle.relocated.send_replace(Some(assignment));
         }
+    }
+
+    /// Sets the nodes that operators have cordoned in Tidewater. Only members that were placed there may use them.
+    pub fn set_cordoned(&self, nodes: Vec<NodeName>) {
+        self.shared.nodes.set_cordoned(nodes);
     }
 
     /// Returns whether attempts can end themselves here when the cluster is cut off.

@@ -8,6 +8,8 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Event, Node};
 use kube::Api;
 use kube::api::ListParams;
+use protocol::control::GroupPlacement;
+use protocol::ids::NodeName;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -30,6 +32,8 @@ pub(super) type NodeTroubles = BTreeMap<String, NodeHealth>;
 /// The last known health of all nodes.
 pub(super) struct ObservedNodes {
     health: Mutex<BTreeMap<String, WatchedNode>>,
+    /// The nodes that are cordoned in Tidewater, of which the scheduler knows nothing.
+    cordoned: Mutex<Vec<NodeName>>,
     /// Cancelled once the nodes were listed.
     listed: CancellationToken,
     /// The nodes for which Karpenter has reported a spot interruption.
@@ -39,7 +43,7 @@ pub(super) struct ObservedNodes {
 impl ObservedNodes {
     pub(super) fn new() -> Self {
         let interrupted = ResponseCache::new(INTERRUPTION_INTERVAL / 2, INTERRUPTION_INTERVAL);
-        Self { health: Mutex::default(), listed: CancellationToken::new(), interrupted }
+        Self { health: Mutex::default(), cordoned: Mutex::default(), listed: CancellationToken::new(), interrupted }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, WatchedNode>> {
@@ -101,6 +105,19 @@ impl ObservedNodes {
             .iter()
             .filter(|(name, node)| node.gpus.is_no_substitute_for(&wanted) && !planned.contains(name.as_str()));
         unfit.map(|(name, _)| name.clone()).collect()
+    }
+
+    pub(super) fn set_cordoned(&self, nodes: Vec<NodeName>) {
+        *self.cordoned.lock().expect("no holder of this lock panics") = nodes;
+    }
+
+    /// Returns the cordoned nodes that a group must stay off. It keeps those on which it was placed before.
+    pub(super) fn cordoned_for(&self, group: &GroupPlacement) -> Vec<NodeName> {
+        let mut nodes = self.cordoned.lock().expect("no holder of this lock panics").clone();
+        let known = self.lock();
+        nodes.retain(|node| !self.listed.is_cancelled() || known.contains_key(node.as_str()));
+        nodes.retain(|node| group.nodes.iter().all(|share| share.node != *node));
+        nodes
     }
 
     /// Returns true if a node is deleted or not ready.

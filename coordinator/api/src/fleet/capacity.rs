@@ -70,9 +70,11 @@ fn free_capacity(view: &View<'_>, query: &CapacityParams) -> CapacityAnswer {
     }
     let gang = query.gang.map(|nodes| gang(view, query, nodes));
     let selected = view.state.clusters.iter().filter(|(_, c)| query.includes(c));
-    let cordoned =
-        selected.filter_map(|(name, c)| c.cordon.as_ref().map(|cordon| format::cordoned(name, cordon))).collect();
-    CapacityAnswer { rows, gang, cordoned }
+    let cordoned = selected.filter_map(|(name, cluster)| match &cluster.cordon {
+        Some(cordon) => Some(format::cordoned(name, cordon)),
+        None => format::cordoned_nodes(name, &cluster.node_cordons),
+    });
+    CapacityAnswer { rows, gang, cordoned: cordoned.collect() }
 }
 
 fn cluster_rows(view: &View<'_>, cluster: &Cluster, sku: Option<&Sku>) -> Vec<CapacityRow> {

@@ -9,7 +9,7 @@ use protocol::ids::{ClusterName, NodeName};
 use crate::errors::ApiError;
 use crate::paging::{Page, Remainder};
 use crate::params::Params;
-use crate::{Api, objects, quarantines};
+use crate::{Api, cordons, objects, quarantines};
 
 /// `GET …/clusters/{name}/nodes`: all nodes in the agent's order, or a page ordered by name.
 pub async fn nodes(
@@ -32,6 +32,7 @@ pub async fn nodes(
         };
         let is_visible = |failure: &_| quarantines::is_visible_to(tenant.as_deref(), view, failure);
         quarantines::add_to(&mut nodes, view, &wanted, is_visible);
+        cordons::add_to(&mut nodes, view, &wanted);
         Some((nodes, more, view.state.applied))
     });
     let (items, more, version) = found.await?.ok_or(Refusal::NoCluster { cluster: name })?;

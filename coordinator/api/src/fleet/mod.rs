@@ -4,5 +4,6 @@ pub mod capacity;
 pub mod clusters;
 pub mod cordons;
 pub(crate) mod gpu_warnings;
+pub mod nodes;
 pub mod quarantines;
 pub mod supply;

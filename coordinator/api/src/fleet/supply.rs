@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use engine::capacity::ClusterCapacity;
-use engine::quarantine::Scope;
+use engine::closed_nodes;
 use engine::state::{Cluster, State};
 use protocol::api::GpuCounts;
 use protocol::capacity::{NodeState, Sharing, Source};
@@ -154,8 +154,7 @@ pub fn by_key(view: &View<'_>, cluster: &Cluster) -> BTreeMap<SupplyKey, Supply>
     let Some(capacity) = view.capacity.clusters.get(&cluster.info.name) else { return BTreeMap::new() };
     let placeable = ClusterPhase::of(view, cluster) == ClusterPhase::Ready;
     let in_flight = in_flight(view.state, cluster, capacity.watermark);
-    let quarantined = crate::quarantines::of_cluster(view, &cluster.info.name);
-    let is_closed = |node: &NodeName| quarantined.iter().any(|q| q.name == node && q.scope == Scope::Everyone);
+    let closed = closed_nodes::of_cluster(cluster, &capacity.nodes, view.state.now.max(view.now));
     for node in &capacity.nodes {
         let taken = in_flight.get(&node.name).copied().unwrap_or(Resources::ZERO);
         let free = node.free.saturating_sub(&taken);
@@ -177,7 +176,7 @@ pub fn by_key(view: &View<'_>, cluster: &Cluster) -> BTreeMap<SupplyKey, Supply>
         supply.gpus.sick += sick;
         supply.gpus.foreign += foreign;
         supply.gpus.held += all.saturating_sub(unheld + ghosts + sick + foreign);
-        if placeable && node.state == NodeState::Ready && node.taints().is_empty() && !is_closed(&node.name) {
+        if placeable && node.state == NodeState::Ready && node.taints().is_empty() && !closed.contains(&node.name) {
             supply.free += free;
             supply.gpus.free += unheld;
         }

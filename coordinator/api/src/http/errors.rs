@@ -302,6 +302,7 @@ impl From<Refusal> for ApiError {
             | Refusal::NotDrained { .. }
             | Refusal::ClusterRemoved { .. }
             | Refusal::ClusterStays { .. }
+            | Refusal::TooManyCordons { .. }
             | Refusal::TokenKeyRefused { .. }
             | Refusal::OtherUid { .. }
             | Refusal::Full { .. }

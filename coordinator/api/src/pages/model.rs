@@ -115,6 +115,7 @@ pub fn first_nodes(view: &View<'_>) -> FirstNodes {
         let mut nodes = objects::nodes(view, name, MAX_NODES);
         // All visitors share these, so they name no workloads.
         crate::quarantines::add_to(&mut nodes, view, name, |_| false);
+        crate::cordons::add_to(&mut nodes, view, name);
         nodes
     };
     view.state.clusters.keys().map(|name| (name.clone(), nodes_of(name))).collect()

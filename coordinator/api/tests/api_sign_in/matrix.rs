@@ -68,6 +68,7 @@ fn expected(route: &Route) -> (&'static str, Object) {
             ("", Object::Own)
         }
         ("GET", "/" | "/events" | "/capacity" | "…/workloads" | "…/clusters" | "…/clusters/{name}/nodes")
+        | ("GET", "/nodes" | "…/clusters/{name}/nodes/{node}")
         | ("GET", "…/resourcepools" | "…/ownershiprules" | "…/datalocations")
         | ("POST", "/auth/tokens") => ("viewer", Object::Shared),
         ("GET", "…/W") if !path.ends_with("{name}") => ("viewer", Object::Namespace),
@@ -84,7 +85,8 @@ fn expected(route: &Route) -> (&'static str, Object) {
             ("viewer", Object::Everything)
         }
         ("POST", "…/clusters/{name}/cordon" | "…/clusters/{name}/uncordon" | "…/clusters/{name}/drain")
-        | ("POST", "…/clusters/{name}/nodes/{node}/unquarantine")
+        | ("POST", "…/clusters/{name}/nodes/{node}/unquarantine" | "…/clusters/{name}/nodes/{node}/drain")
+        | ("POST", "…/clusters/{name}/nodes/{node}/cordon" | "…/clusters/{name}/nodes/{node}/uncordon")
         | ("DELETE", "…/clusters")
         | ("POST" | "PUT" | "PATCH" | "DELETE", "…/datalocations") => ("operator", Object::Everything),
         ("POST" | "PUT" | "PATCH" | "DELETE", "…/resourcepools") => ("admin", Object::Pool),

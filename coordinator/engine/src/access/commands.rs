@@ -49,6 +49,7 @@ impl State {
                 of_all("change data locations", Role::Operator)
             }
             Command::Cordon { .. }
+            | Command::CordonNode { .. }
             | Command::RemoveCluster { .. }
             | Command::LabelCluster { .. }
             | Command::LiftQuarantine { .. } => of_all("change clusters", Role::Operator),

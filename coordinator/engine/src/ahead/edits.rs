@@ -1,9 +1,9 @@
 //! Edits for what-if questions: to the fleet, a pool, or a queue.
 
 use protocol::api::Edit;
-use protocol::capacity::{NodeState, Source};
-use protocol::control::{AttemptState, ClusterInfo};
-use protocol::ids::{ClusterName, CommandNumber, Incarnation, NodeName, Region, Uid, WorkloadKey};
+use protocol::capacity::Source;
+use protocol::control::ClusterInfo;
+use protocol::ids::{ClusterName, CommandNumber, Incarnation, NodeName, Region, Uid};
 use protocol::resources::{Cpu, Memory, Resources};
 use protocol::sku::Sku;
 use protocol::workload::{Features, Framework, WorkloadSpec};
@@ -57,7 +57,9 @@ impl Projection {
                 let total = self.total(sku.as_ref(), *gpus, *cpu, *memory)?;
                 self.add_nodes(cluster, number, *count, sku.as_ref(), total)
             }
-            Edit::DrainNode { cluster, node } => self.drain_node(cluster, node),
+            Edit::DrainNode { cluster, node, waits } => {
+                self.cordon_node(cluster, node, Cordoning::Drain { reason: None, force: !waits, max_at_once: None })
+            }
             Edit::DrainCluster { cluster, waits } => {
                 self.cordon(cluster, Cordoning::Drain { reason: None, force: !waits, max_at_once: None })
             }
@@ -140,18 +142,12 @@ impl Projection {
         Ok(())
     }
 
-    fn drain_node(&mut self, cluster: &ClusterName, name: &NodeName) -> Result<(), EditFault> {
-        let frame = self.capacity.clusters.get_mut(cluster).ok_or_else(|| EditFault::NoCluster(cluster.clone()))?;
-        let node = frame.nodes.iter_mut().find(|node| node.name == *name);
-        let node = node.ok_or_else(|| EditFault::NoNode(cluster.clone(), name.clone()))?;
-        node.state = NodeState::Cordoned;
-        let there = |placement: &[protocol::control::GroupPlacement]| {
-            placement.iter().flat_map(|g| &g.nodes).any(|share| share.node == *name)
-        };
-        let live = self.state.live_in(cluster).filter(|(_, attempt)| there(&attempt.placement));
-        let keys: Vec<WorkloadKey> = live.map(|(workload, _)| workload.key.clone()).collect();
-        keys.iter().for_each(|key| self.end(key, AttemptState::Stopped));
-        Ok(())
+    fn cordon_node(&mut self, cluster: &ClusterName, node: &NodeName, to: Cordoning) -> Result<(), EditFault> {
+        let frame = self.capacity.clusters.get(cluster).ok_or_else(|| EditFault::NoCluster(cluster.clone()))?;
+        if frame.nodes.iter().all(|known| known.name != *node) {
+            return Err(EditFault::NoNode(cluster.clone(), node.clone()));
+        }
+        self.must(Command::CordonNode { cluster: cluster.clone(), node: node.clone(), to })
     }
 
     /// Cordons, drains or opens a cluster as a person would: the planner ends what runs there.

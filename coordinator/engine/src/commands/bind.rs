@@ -30,6 +30,9 @@ impl CommandContext<'_> {
         let cluster = self.state.clusters.get(&binding.cluster);
         let cluster = cluster.ok_or_else(|| stale(format!("cluster {} has not joined", binding.cluster)))?;
         check_cluster(workload, cluster).map_err(stale)?;
+        if let Some(node) = cluster.first_cordoned(&binding.placement) {
+            return Err(stale(format!("node {}/{node} is cordoned", binding.cluster)));
+        }
         check_beside(self.state, workload, &binding.cluster).map_err(stale)?;
         check_data(self.state, workload, cluster).map_err(stale)?;
         check_placement(&workload.spec.gang(), &binding.placement).map_err(stale)?;

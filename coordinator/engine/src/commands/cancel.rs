@@ -93,6 +93,10 @@ impl CommandContext<'_> {
         self.change(key, |w, now| {
             if let Some(attempt) = w.attempts.last_mut() {
                 attempt.order_stop((number, cause), &by, level, now);
+                if let (Some(stopping), TimelineEvent::Drained { node, .. }) = (&mut attempt.stopping, &timeline_event)
+                {
+                    stopping.drained_node.clone_from(node);
+                }
             }
             w.enter(event, timeline_event, now);
         });

@@ -2,7 +2,7 @@
 //! a command changes nothing, and cordoning a cluster that is being drained stops the drain.
 //! [`Cordoning::Lift`] also lets a removed cluster join again.
 
-use protocol::ids::ClusterName;
+use protocol::ids::{ClusterName, UnixMs};
 use record::Record;
 
 use super::context::CommandContext;
@@ -13,7 +13,7 @@ use crate::state::{Cordon, Drain, State};
 /// The most existing clusters that an error lists.
 const MAX_LISTED: usize = 16;
 
-/// The requested state of a cluster. Without a new reason, the earlier one is kept.
+/// The requested state of a cluster or node. Without a new reason, the earlier one is kept.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
 pub enum Cordoning {
     /// Open: workloads are placed there.
@@ -34,6 +34,27 @@ pub enum Cordoning {
     },
 }
 
+impl Cordoning {
+    /// Returns the cordon that replaces an earlier one.
+    pub(super) fn applied_to(&self, before: Option<&Cordon>, now: UnixMs) -> Option<Cordon> {
+        let since = before.map_or(now, |cordon| cordon.since);
+        let reason_or_earlier = |reason: &Option<String>| match reason {
+            Some(reason) => reason.chars().take(MAX_REASON).collect(),
+            None => before.map(|cordon| cordon.reason.clone()).unwrap_or_default(),
+        };
+        match self {
+            Cordoning::Lift => None,
+            Cordoning::Cordon { reason } => Some(Cordon { since, reason: reason_or_earlier(reason), drain: None }),
+            Cordoning::Drain { reason, force, max_at_once } => {
+                let since_drain = before.and_then(|cordon| cordon.drain).map_or(now, |drain| drain.since);
+                let max_at_once = max_at_once.filter(|most| *most > 0);
+                let drain = Drain { since: since_drain, force: *force, max_at_once };
+                Some(Cordon { since, reason: reason_or_earlier(reason), drain: Some(drain) })
+            }
+        }
+    }
+}
+
 impl CommandContext<'_> {
     pub(super) fn cordon(&mut self, cluster: &ClusterName, to: &Cordoning) -> Result<Outcome, Refusal> {
         let now = self.now;
@@ -52,22 +73,7 @@ impl CommandContext<'_> {
         let Some(joined) = self.state.clusters.get_mut(cluster) else {
             return Err(unknown_cluster(self.state, cluster));
         };
-        let before = joined.cordon.as_ref();
-        let since = before.map_or(now, |cordon| cordon.since);
-        let reason_or_earlier = |reason: &Option<String>| match reason {
-            Some(reason) => reason.chars().take(MAX_REASON).collect(),
-            None => before.map(|cordon| cordon.reason.clone()).unwrap_or_default(),
-        };
-        let cordon = match to {
-            Cordoning::Lift => None,
-            Cordoning::Cordon { reason } => Some(Cordon { since, reason: reason_or_earlier(reason), drain: None }),
-            Cordoning::Drain { reason, force, max_at_once } => {
-                let since_drain = before.and_then(|cordon| cordon.drain).map_or(now, |drain| drain.since);
-                let max_at_once = max_at_once.filter(|most| *most > 0);
-                let drain = Drain { since: since_drain, force: *force, max_at_once };
-                Some(Cordon { since, reason: reason_or_earlier(reason), drain: Some(drain) })
-            }
-        };
+        let cordon = to.applied_to(joined.cordon.as_ref(), now);
         if joined.cordon != cordon {
             joined.cordon = cordon;
             self.cluster_changed(cluster);
@@ -77,7 +83,7 @@ impl CommandContext<'_> {
 }
 
 /// Returns the error for a cluster that never joined.
-pub(super) fn unknown_cluster(state: &State, cluster: &ClusterName) -> Refusal {
+pub fn unknown_cluster(state: &State, cluster: &ClusterName) -> Refusal {
     let known = state.clusters.keys().take(MAX_LISTED).cloned().collect();
     Refusal::UnknownCluster { cluster: cluster.clone(), known }
 }

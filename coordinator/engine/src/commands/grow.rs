@@ -83,6 +83,9 @@ fn check<'s>(state: &'s State, growth: &Growth) -> Result<&'s Attempt, String> {
     if state.clusters.get(&live.cluster).is_some_and(|cluster| !cluster.accepts_members()) {
         return Err(format!("cluster {} is cordoned", live.cluster));
     }
+    if let Some(node) = state.clusters.get(&live.cluster).and_then(|cluster| cluster.first_cordoned(&growth.members)) {
+        return Err(format!("node {}/{node} is cordoned", live.cluster));
+    }
     if live.sized_by() != growth.sized_by {
         return Err(format!("command {} has resized it since", live.sized_by()));
     }

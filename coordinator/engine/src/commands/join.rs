@@ -79,6 +79,7 @@ impl CommandContext<'_> {
             joined_at: now,
             version: self.index,
             suspects: Default::default(),
+            node_cordons: Default::default(),
         });
         joined.info = info.clone();
         joined.incarnation = incarnation;

@@ -41,6 +41,7 @@ mod bind;
 mod cancel;
 mod context;
 mod cordon;
+mod cordon_node;
 mod delete_data;
 mod delete_exactly;
 mod delete_ownership_rule;
@@ -78,7 +79,8 @@ mod submit;
 mod submit_list;
 
 pub use applied::{Applied, ChangedKeys, Gone, Remains};
-pub use cordon::Cordoning;
+pub use cordon::{Cordoning, unknown_cluster};
+pub use cordon_node::{GONE_NODE_MS, MAX_NODE_CORDONS};
 pub use delete_exactly::DeletionTarget;
 pub use edit::{Edit, EditableFields};
 pub use end::FREE_RETRIES;
@@ -218,7 +220,7 @@ pub enum Command {
         /// Its new status.
         to: Cordoning,
     },
-    /// Ends an attempt because its cluster is drained.
+    /// Ends an attempt because its cluster or one of its nodes is drained.
     EndDrained(Box<DrainEnd>),
     /// Removes a cluster.
     RemoveCluster {
@@ -385,6 +387,24 @@ pub enum Command {
     SetRetention {
         /// The time; `None` for ever.
         period: Option<protocol::resources::Span>,
+    },
+    /// Cordons, drains or reopens a node.
+    #[n(60, level = 7)]
+    CordonNode {
+        /// The cluster.
+        cluster: ClusterName,
+        /// The node.
+        node: NodeName,
+        /// The requested state.
+        to: Cordoning,
+    },
+    /// Records which cordoned nodes have left a cluster, and drops the cordons of those that left long ago.
+    #[n(61, level = 7)]
+    NodesGone {
+        /// The cluster.
+        cluster: ClusterName,
+        /// All such nodes.
+        nodes: std::collections::BTreeSet<NodeName>,
     },
 }
 

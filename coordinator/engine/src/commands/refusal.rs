@@ -271,6 +271,17 @@ pub enum Refusal {
         /// The limit.
         limit: usize,
     },
+    /// A cluster has too many cordoned nodes.
+    #[error(
+        "{limit} nodes of cluster {cluster} are cordoned, which is the limit: uncordon some, or close the whole cluster \
+         with `tidewater cluster cordon {cluster}`"
+    )]
+    TooManyCordons {
+        /// The cluster.
+        cluster: ClusterName,
+        /// The limit.
+        limit: usize,
+    },
 }
 
 fn known_clusters(known: &[ClusterName]) -> String {

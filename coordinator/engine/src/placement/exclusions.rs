@@ -18,6 +18,8 @@ use crate::state::reasons::ExcludedNodes;
 const MAX_CAUSE: usize = 200;
 /// The cause for nodes outside the one zone that a gang needs.
 pub(crate) const OTHER_ZONES: &str = "are in other zones, and EFA does not cross zones";
+/// Begins the cause for cordoned nodes.
+pub(crate) const CORDONED: &str = "are cordoned: ";
 
 /// Returns the nodes on which a member would fit if it might use them. A taint is named before other
 /// causes, because such a node is one that the group asks for. `need` is `requested`, unless the gang
@@ -79,6 +81,27 @@ pub(super) fn with_others(mut first: ExcludedNodes, others: impl IntoIterator<It
         first.nodes += other.nodes;
     }
     first
+}
+
+/// Returns the nodes on which a member would fit, now or after their attempts, if they were not cordoned.
+pub(super) fn cordoned_nodes(
+    target: &TargetCluster<'_>,
+    need: &GroupNeed,
+    is_accepted: impl Fn(u32) -> bool,
+) -> Option<ExcludedNodes> {
+    if target.cluster.node_cordons.is_empty() {
+        return None;
+    }
+    let closed = (0u32..).zip(target.nodes()).filter(|(_, node)| node.state == NodeState::Cordoned);
+    let mut cordoned = closed.filter_map(|(row, node)| {
+        let cordon = target.cluster.cordon_of(Some(&node.name))?;
+        (is_accepted(row) && FreeResources::after_attempts(node).holds(&need.each)).then_some((&node.name, cordon))
+    });
+    let (name, cordon) = cordoned.next()?;
+    let others = cordoned.count() as u32;
+    let reason = if cordon.reason.is_empty() { String::new() } else { format!(" ({})", shortened(&cordon.reason)) };
+    let more = if others == 0 { String::new() } else { format!(" and {others} more") };
+    Some(ExcludedNodes { nodes: 1 + others, cause: format!("{CORDONED}{name}{reason}{more}") })
 }
 
 /// Returns the nodes on which a member would fit if they were not quarantined for everyone.

@@ -16,7 +16,7 @@ use smallvec::SmallVec;
 use super::accepted_models::AcceptedModels;
 use super::avoidance::NotAvoided;
 use super::clusters::{ModelOrder, TargetCluster};
-use super::exclusions::{excluded_nodes, quarantined_nodes};
+use super::exclusions::{cordoned_nodes, excluded_nodes, quarantined_nodes, with_others};
 use super::filters::{self, placing_order};
 use super::fit::{AllNodes, BestFit, Fit, GroupAssignment, GroupShape, NodeFilter, fit, fitting_members, place_group};
 use super::free_capacity::{AVOIDED, FreeCapacity, SkuId};
@@ -188,6 +188,12 @@ pub(crate) fn too_little_free(
     let (on_avoided, avoided) = target.fit_on_avoided(need, is_accepted);
     let held = held_members(target, need, admitted);
     let [held_by_ghosts, held_by_sick, held_by_foreign, held_by_attempts] = held.map(narrow);
+    let excluded = quarantined_nodes(target, need, is_accepted).or_else(|| {
+        excluded_nodes(target, need, shape, &gang[first.group], first.filtered, |row, _| {
+            Cow::Borrowed(target.free_capacity.on_node(row))
+        })
+    });
+    let mut causes = cordoned_nodes(target, need, is_accepted).into_iter().chain(excluded);
     Obstacle::NoRoom {
         group: need.name.clone(),
         each: need.each,
@@ -202,11 +208,7 @@ pub(crate) fn too_little_free(
         held_by_attempts,
         on_avoided: narrow(on_avoided),
         avoided,
-        excluded: quarantined_nodes(target, need, is_accepted).or_else(|| {
-            excluded_nodes(target, need, shape, &gang[first.group], first.filtered, |row, _| {
-                Cow::Borrowed(target.free_capacity.on_node(row))
-            })
-        }),
+        excluded: causes.next().map(|cause| with_others(cause, causes)),
     }
 }
 

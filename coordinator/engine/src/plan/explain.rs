@@ -9,7 +9,7 @@ use protocol::workload::{Spread, native_kind};
 use crate::capacity::Capacity;
 use crate::commands::forget::is_abandoned;
 use crate::lifecycle::Phase;
-use crate::placement::exclusions::OTHER_ZONES;
+use crate::placement::exclusions::{CORDONED, OTHER_ZONES};
 use crate::placement::plan_cache::PlanCache;
 use crate::plan::stops::{awaited_victims, time_left};
 use crate::plan::warnings::permanent_obstacles;
@@ -83,7 +83,7 @@ fn waiting(
     at: UnixMs,
     workload: &Workload,
 ) -> Option<Waiting> {
-    let capacity = crate::quarantine::usable(state, capacity, at);
+    let capacity = crate::closed_nodes::usable(state, capacity, at);
     let told = SchedulingPass::new(state, &capacity, memory, PlanCache::default(), at).explain(workload)?;
     // More quota would not help a gang that no cluster could hold.
     let nowhere = || permanent_obstacles(state, &capacity, &workload.spec);
@@ -170,16 +170,20 @@ fn backfilled(state: &State, workload: &Workload) -> Option<String> {
         .then(|| format!("it was backfilled ahead of {}, and ends when {first} can start in its place", all.join(", ")))
 }
 
-/// Explains that a drain of its cluster waits for this workload.
+/// Explains that a drain of its cluster or of a node waits for this workload.
 fn blocks_drain(state: &State, workload: &Workload) -> Option<String> {
     let attempt = workload.live_attempt()?;
     let cluster = &attempt.cluster;
-    let drain = state.clusters.get(cluster)?.drain()?;
-    (drain.effect_on(workload, attempt) == DrainEffect::RunsToCompletion).then(|| {
-        format!(
-            "the drain of {cluster} waits for it, because it is non-preemptible: `tidewater cluster drain {cluster} --force` ends it"
-        )
-    })
+    let joined = state.clusters.get(cluster)?;
+    let node = std::iter::once(None).chain(attempt.nodes().map(Some)).find(|node| {
+        let drain = joined.cordon_of(*node).and_then(|cordon| cordon.drain);
+        drain.is_some_and(|drain| drain.effect_at(*node, workload, attempt) == DrainEffect::RunsToCompletion)
+    })?;
+    let command = if node.is_some() { "nodes" } else { "cluster" };
+    let place = node.map_or_else(|| cluster.to_string(), |node| format!("{cluster}/{node}"));
+    Some(format!(
+        "the drain of {place} waits for it, because it is non-preemptible: `tidewater {command} drain {place} --force` ends it"
+    ))
 }
 
 /// Describes the nodes that are reserved for a workload, and when it is expected to start.
@@ -540,7 +544,9 @@ fn cure(candidate: &Candidate, now: UnixMs) -> Option<String> {
                 None => String::new(),
             };
             let usable = if excluded.is_some() { ", on nodes that it may use" } else { "" };
-            format!("capacity for {more} more of group {group} becomes free in {cluster}{usable}{mend}{again}")
+            let is_cordoned = excluded.as_ref().is_some_and(|excluded| excluded.cause.starts_with(CORDONED));
+            let open = if is_cordoned { ", or nodes are uncordoned (`tidewater nodes --cordoned`)" } else { "" };
+            format!("capacity for {more} more of group {group} becomes free in {cluster}{usable}{mend}{again}{open}")
         }
         Obstacle::Avoided(avoided) => {
             format!("{cluster}, which could not run it after all, is used again, in {}", left(avoided.until, now))

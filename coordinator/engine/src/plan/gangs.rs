@@ -36,7 +36,7 @@ pub struct GangAnswer {
 /// however many GPUs it has, and all GPUs of a gang are of one model. Nothing fits in clusters that
 /// are lost, closed, or whose capacity is stale, nor on tainted nodes.
 pub fn gangs(state: &State, capacity: &Capacity, question: &GangQuestion) -> GangAnswer {
-    let capacity = crate::quarantine::usable(state, capacity, state.now);
+    let capacity = crate::closed_nodes::usable(state, capacity, state.now);
     let mut answer = GangAnswer { fits: BTreeMap::new(), largest: 0 };
     for (name, cluster) in &state.clusters {
         let is_usable = cluster.lost_since.is_none() && cluster.accepts_members();

@@ -18,8 +18,8 @@ use std::collections::BTreeMap;
 use protocol::ids::{Uid, UnixMs, WorkloadKey};
 
 use crate::capacity::Capacity;
+use crate::closed_nodes;
 use crate::commands::{Binding, DrainEnd, GrantCredit, Growth, IdleEnd, Preemption};
-use crate::quarantine;
 use crate::queue::{PassOutcome, SchedulingPass};
 use crate::state::State;
 use crate::state::reasons::Waiting;
@@ -130,7 +130,7 @@ pub(crate) fn make_plan(
     at: UnixMs,
     limits: PlanLimits,
 ) -> Plan {
-    let usable = quarantine::usable(state, capacity, at);
+    let usable = closed_nodes::usable(state, capacity, at);
     let mut pass = SchedulingPass::new(state, &usable, memory, std::mem::take(cache), at);
     pass.run(limits.bindings);
     let (credit_grants, credit) = pass.grant_credit();

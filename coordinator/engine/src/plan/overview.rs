@@ -36,7 +36,7 @@ pub struct Allocation {
 /// Summarises the fleet without making a plan.
 pub fn overview(state: &State, capacity: &Capacity, at: UnixMs) -> Overview {
     let pools = pools(state, capacity, at);
-    let usable = crate::quarantine::usable(state, capacity, at);
+    let usable = crate::closed_nodes::usable(state, capacity, at);
     let memory = PlannerMemory::default();
     let entitled = |pool: &PoolName| pools.get(pool).map_or(0, |summary| summary.entitled.of(&Resource::Gpu));
     let backlogs = SchedulingPass::new(state, &usable, &memory, PlanCache::default(), at).backlogs(entitled);

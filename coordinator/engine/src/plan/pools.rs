@@ -37,7 +37,7 @@ pub struct PoolSummary {
 /// Returns a summary of every pool.
 pub fn pools(state: &State, capacity: &Capacity, at: UnixMs) -> BTreeMap<PoolName, PoolSummary> {
     let context = PlanContext { state, now: state.now.max(at) };
-    let usable = crate::quarantine::usable(state, capacity, at);
+    let usable = crate::closed_nodes::usable(state, capacity, at);
     let usage = fleet_usage(context, &mut TargetClusters::new(state, &usable), &mut Rooms::new(state));
     let entitled = all_entitlements(state, &usage.fleet, &usage.demands);
     let mut all: BTreeMap<PoolName, PoolSummary> = entitled

@@ -1,16 +1,19 @@
-//! Clusters that an operator has closed to new work: cordoned, possibly also drained, or removed.
+//! Clusters and nodes that an operator has closed to new work: cordoned, possibly also drained, or removed.
 //! All of it is in the log, so it survives restarts of coordinators and agents.
 
-use protocol::ids::{CommandNumber, UnixMs};
+use std::collections::BTreeMap;
+
+use protocol::control::GroupPlacement;
+use protocol::ids::{ClusterName, CommandNumber, NodeName, UnixMs};
 use protocol::workload::Preemptible;
 use record::Record;
 use serde::Serialize;
 
-use super::{Attempt, Cluster, Workload};
+use super::{Attempt, Cluster, State, Workload};
 use crate::lifecycle::{LifecycleEvent, Phase};
 
-/// The cordon of a cluster: nothing new is placed there. What runs there continues, unless the
-/// cluster is also drained.
+/// The cordon of a cluster or node: nothing new is placed there. What runs there continues, unless it
+/// is also drained.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Record)]
 #[serde(rename_all = "camelCase")]
 pub struct Cordon {
@@ -18,11 +21,23 @@ pub struct Cordon {
     pub since: UnixMs,
     /// The operator and the reason, in the operator's words; may be empty.
     pub reason: String,
-    /// Set if the cluster is also drained.
+    /// Set if it is also drained.
     pub drain: Option<Drain>,
 }
 
-/// The drain of a cluster: its attempts are ended, and their workloads keep their positions in the
+/// The cordons of a cluster's nodes.
+pub type NodeCordons = BTreeMap<NodeName, NodeCordon>;
+
+/// The cordon of a node. It outlasts the node for a while, because a repair may take it out of its cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Record)]
+pub struct NodeCordon {
+    /// The cordon.
+    pub cordon: Cordon,
+    /// Since when the cluster has neither this node nor attempts on it.
+    pub gone_since: Option<UnixMs>,
+}
+
+/// The drain of a cluster or node: its attempts are ended, and their workloads keep their positions in the
 /// queue and continue elsewhere.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Record)]
 #[serde(rename_all = "camelCase")]
@@ -74,9 +89,60 @@ impl Cluster {
     pub fn drain(&self) -> Option<&Drain> {
         self.cordon.as_ref()?.drain.as_ref()
     }
+
+    /// Returns the cordon of one of its nodes, or its own for `None`.
+    pub fn cordon_of(&self, node: Option<&NodeName>) -> Option<&Cordon> {
+        match node {
+            Some(node) => self.node_cordons.get(node).map(|entry| &entry.cordon),
+            None => self.cordon.as_ref(),
+        }
+    }
+
+    /// Returns the first cordoned node of a placement.
+    pub(crate) fn first_cordoned<'p>(&self, placement: &'p [GroupPlacement]) -> Option<&'p NodeName> {
+        nodes_of(placement).find(|node| self.node_cordons.contains_key(*node))
+    }
+}
+
+fn nodes_of<'p>(groups: impl IntoIterator<Item = &'p GroupPlacement>) -> impl Iterator<Item = &'p NodeName> {
+    groups.into_iter().flat_map(|group| &group.nodes).map(|share| &share.node)
+}
+
+impl Attempt {
+    /// Returns the nodes of its members, including those that are leaving. A node may occur several times.
+    pub fn nodes(&self) -> impl Iterator<Item = &NodeName> {
+        nodes_of(self.held())
+    }
+}
+
+impl State {
+    /// Returns the live attempts on some nodes of a cluster, in one pass. Nodes without any are left out.
+    pub fn live_by_node(
+        &self,
+        cluster: &ClusterName,
+        is_wanted: impl Fn(&NodeName) -> bool,
+    ) -> BTreeMap<&NodeName, Vec<(&Workload, &Attempt)>> {
+        let mut by_node: BTreeMap<_, Vec<(&Workload, &Attempt)>> = BTreeMap::new();
+        for (workload, attempt) in self.live_in(cluster) {
+            for node in attempt.nodes().filter(|node| is_wanted(node)) {
+                let live = by_node.entry(node).or_default();
+                if live.last().is_none_or(|(last, _)| last.uid != workload.uid) {
+                    live.push((workload, attempt));
+                }
+            }
+        }
+        by_node
+    }
 }
 
 impl Drain {
+    /// Returns its effect on a live attempt on the drained node, or in the drained cluster for `None`.
+    pub fn effect_at(&self, node: Option<&NodeName>, workload: &Workload, attempt: &Attempt) -> DrainEffect {
+        // An elastic attempt that is already giving up the node need not end.
+        let is_leaving = node.is_some_and(|node| nodes_of(&attempt.placement).all(|own| own != node));
+        if is_leaving { DrainEffect::Ending } else { self.effect_on(workload, attempt) }
+    }
+
     /// Returns its effect on a live attempt in the drained cluster.
     pub fn effect_on(&self, workload: &Workload, attempt: &Attempt) -> DrainEffect {
         match workload.phase.after(LifecycleEvent::Preempt) {

@@ -59,7 +59,7 @@ pub use attempt::{Attempt, MAX_FREE_RETRIES, PROGRESS_MS};
 pub(crate) use avoided::doubled;
 pub use avoided::{AVOID_MS, AvoidedPlaces, MAX_AVOID_MS};
 pub use contents::Contents;
-pub use cordon::{Cordon, Drain, DrainEffect, Removal};
+pub use cordon::{Cordon, Drain, DrainEffect, NodeCordon, NodeCordons, Removal};
 pub use deleted::DeletedUids;
 pub use durations::{Durations, WorkloadKind};
 pub(crate) use elastic_size::MemberRemovalError;
@@ -181,4 +181,8 @@ pub struct Cluster {
     #[serde(skip)]
     #[n(7, default, level = 7)]
     pub suspects: Arc<Suspects>,
+    /// Its nodes that an operator has closed to new placements.
+    #[serde(skip)]
+    #[n(8, default, level = 7)]
+    pub node_cordons: Arc<NodeCordons>,
 }

@@ -70,7 +70,8 @@ impl State {
         for cluster in self.clusters.values_mut() {
             cluster.lost_since.get_or_insert(as_of);
             // That drain may be over, and what runs there now may have started later.
-            if let Some(cordon) = &mut cluster.cordon {
+            let of_nodes = Arc::make_mut(&mut cluster.node_cordons).values_mut().map(|entry| &mut entry.cordon);
+            for cordon in cluster.cordon.iter_mut().chain(of_nodes) {
                 cordon.drain = None;
             }
             cluster.version = self.applied;

@@ -1,7 +1,7 @@
 //! The time that attempts take to stop: their grace periods, and the records of their stops.
 
 use protocol::control::{GroupPlacement, StopCause};
-use protocol::ids::{CommandNumber, PoolName, UnixMs, WorkloadKey};
+use protocol::ids::{CommandNumber, NodeName, PoolName, UnixMs, WorkloadKey};
 use protocol::resources::Span;
 use record::Record;
 
@@ -20,6 +20,9 @@ pub struct Stopping {
     pub is_immediate: bool,
     /// True if a member was killed at the end of its grace period.
     pub was_killed: bool,
+    /// The node whose drain ended it.
+    #[n(4, default, level = 7)]
+    pub drained_node: Option<NodeName>,
 }
 
 impl Pools {

@@ -2,7 +2,7 @@
 
 use protocol::control::{AttemptState, NodeShare};
 use protocol::errors::FailureClass;
-use protocol::ids::{AttemptNumber, ClusterName, PoolName, UnixMs, WorkloadKey};
+use protocol::ids::{AttemptNumber, ClusterName, NodeName, PoolName, UnixMs, WorkloadKey};
 use protocol::pool::Resource;
 use protocol::resources::Span;
 use record::Record;
@@ -137,7 +137,7 @@ pub enum TimelineEvent {
         /// How often.
         failures: u32,
     },
-    /// It is ended because its cluster is drained, and keeps its place in the queue.
+    /// It is ended because its cluster or a node is drained, and keeps its place in the queue.
     Drained {
         /// The attempt.
         attempt: AttemptNumber,
@@ -145,6 +145,10 @@ pub enum TimelineEvent {
         cluster: ClusterName,
         /// The operator and the reason, in the operator's words; may be empty.
         reason: String,
+        /// The drained node; `None` for the whole cluster.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[n(3, default, level = 7)]
+        node: Option<NodeName>,
     },
     /// A backup was restored that ends here.
     #[n(40)]

@@ -51,9 +51,10 @@ impl fmt::Display for TimelineEvent {
             TimelineEvent::Idle { attempt, timeout, .. } => {
                 write!(f, "attempt {attempt} is ended: all its GPUs were idle for {timeout} (spec.idleTimeout)")
             }
-            TimelineEvent::Drained { attempt, cluster, reason } => {
+            TimelineEvent::Drained { attempt, cluster, reason, node } => {
+                let place = node.as_ref().map_or_else(|| cluster.to_string(), |node| format!("node {cluster}/{node}"));
                 let said = if reason.is_empty() { String::new() } else { format!(" ({reason})") };
-                write!(f, "attempt {attempt} is ended: {cluster} is being drained{said}")
+                write!(f, "attempt {attempt} is ended: {place} is being drained{said}")
             }
             TimelineEvent::Restored => {
                 f.write_str("restored from a backup of this moment: only agents may know of later events")

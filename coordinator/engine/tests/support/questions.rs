@@ -24,7 +24,11 @@ fn edit(words: &[&str]) -> Edit {
         }
         "drain" => match words.get(2) {
             Some(&"waits") => Edit::DrainCluster { cluster: place(), waits: true },
-            Some(node) => Edit::DrainNode { cluster: place(), node: NodeName::new(*node).unwrap() },
+            Some(node) => Edit::DrainNode {
+                cluster: place(),
+                node: NodeName::new(*node).unwrap(),
+                waits: words.contains(&"waits"),
+            },
             None => Edit::DrainCluster { cluster: place(), waits: false },
         },
         "uncordon" => Edit::OpenCluster { cluster: place() },

@@ -38,8 +38,9 @@ pub(super) async fn launch(
     let names = if follows_plan { nodes::needed(order, &context.shared.nodes) } else { nodes::all(order) };
     let placed = nodes::read(context, names).await?;
     let gang_devices = devices::find(context, order, &placed).await?;
-    let gang_nodes =
+    let mut gang_nodes =
         nodes::of_gang(order, &placed, &gang_devices, &context.shared.settings.model_rules, &context.shared.nodes);
+    nodes::add_cordons(&mut gang_nodes, order, follows_plan, &context.shared.nodes);
     let (guard_key, isolation) = (layout::new_guard_key(order)?, isolation::choose(context, order).await?);
     let launch_context = LaunchContext { spark_by, gang_devices, gang_nodes, guard_key, isolation, follows_plan };
     context.note_claims(&launch_context);

@@ -11,6 +11,7 @@ use protocol::control::{AttemptState, GroupPlacement, LaunchOrder};
 use protocol::ids::NodeName;
 use protocol::kubernetes::{ARCH, ARM, HOSTNAME, LabelOperator, LabelRequirement, ZONE};
 use protocol::sku::{ModelRule, Sku};
+use protocol::workload::is_fixed;
 use serde::Deserialize;
 
 use super::super::api_client::RequestError;
@@ -96,6 +97,15 @@ pub(super) fn of_gang(
         (placement.group.clone(), group)
     };
     order.placement.iter().map(of_placement).collect()
+}
+
+/// Adds the cordoned nodes for the pods whose node the scheduler chooses. Ray's submitter uses those of the head.
+pub(super) fn add_cordons(nodes: &mut GangNodes, order: &LaunchOrder, follows_plan: bool, observed: &ObservedNodes) {
+    for placement in order.placement.iter().filter(|placement| !follows_plan || is_fixed(&placement.group)) {
+        if let Some(group) = nodes.get_mut(&placement.group) {
+            group.cordoned = observed.cordoned_for(placement);
+        }
+    }
 }
 
 fn of_group(nodes: &[&NodeObject], model: Option<&Sku>, rules: &[ModelRule]) -> GroupNodes {

@@ -39,7 +39,7 @@ pub use error::ManifestError;
 pub(super) use grace::grace_seconds;
 pub use layout::{Guard, Manifests, NamespaceRules, PodSecurity};
 pub(super) use native::{ClassSubstitutes, priority_classes};
-pub(super) use nodes::{PREFERRED, REQUIRED, node_term};
+pub(super) use nodes::{PREFERRED, REQUIRED, narrowed, node_term, without_nodes};
 pub(super) use resized_cluster::{pods_named_for_deletion, resized_cluster};
 pub(super) use spark::DRIVER_CONTAINER;
 pub(super) use tokens::{KEY as TOKEN_KEY, RAY_TOKEN, token_secret};

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::super::labels::{ATTEMPT, GROUP};
 use super::binding::Binding;
-use super::fields::{map, push};
+use super::fields::{list, map, push};
 use super::layout::Layout;
 use crate::kube::GPU;
 
@@ -29,6 +29,42 @@ const MAX_PREFERRED: usize = 512;
 /// selector of fields takes only one value.
 pub(in crate::runtime::kubernetes) fn node_term(node: &str) -> Value {
     json!({"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]})
+}
+
+/// Adds the fields of one more term to each of the required terms, which is all that the API server allows for a pod.
+pub(in crate::runtime::kubernetes) fn narrowed(mut terms: Vec<Value>, by: Value) -> Vec<Value> {
+    if terms.is_empty() {
+        return vec![by];
+    }
+    for term in terms.iter_mut().filter(|term| has_conditions(term)) {
+        push(&mut term["matchFields"], by["matchFields"].as_array().into_iter().flatten().cloned());
+    }
+    terms
+}
+
+/// Excludes nodes from the required terms.
+pub(in crate::runtime::kubernetes) fn without_nodes(mut terms: Vec<Value>, nodes: &[NodeName]) -> Vec<Value> {
+    if terms.is_empty() && !nodes.is_empty() {
+        return vec![json!({"matchFields": nodes.iter().map(other_than).collect::<Vec<_>>()})];
+    }
+    for term in terms.iter_mut().filter(|term| has_conditions(term)) {
+        // A large gang has a term for each of its nodes, and those need no long lists.
+        let mut fields = term["matchFields"].as_array().into_iter().flatten();
+        let only = fields.find(|field| field["operator"] == "In").map(|field| field["values"][0].clone());
+        for node in nodes.iter().filter(|node| only.as_ref().is_none_or(|only| only == node.as_str())) {
+            push(&mut term["matchFields"], [other_than(node)]);
+        }
+    }
+    terms
+}
+
+/// Returns false for an empty term. It matches no node, and must stay empty.
+fn has_conditions(term: &Value) -> bool {
+    !term["matchExpressions"][0].is_null() || !term["matchFields"][0].is_null()
+}
+
+fn other_than(node: impl serde::Serialize) -> Value {
+    json!({"key": "metadata.name", "operator": "NotIn", "values": [node]})
 }
 
 /// Makes pods with this affinity prefer these nodes to all others that they may use.
@@ -75,7 +111,9 @@ impl Layout<'_> {
                 // More would shrink the lead of the planned nodes over the rest of their zone.
                 push(&mut affinity["nodeAffinity"][PREFERRED], [json!({"weight": 1, "preference": term})]);
             }
-            self.equivalent_nodes(placement)
+            // A template outlasts the cordons, so gated pods get them at their release instead.
+            let loose = self.nodes.get(&placement.group).filter(|_| binding == Binding::Loose);
+            without_nodes(self.equivalent_nodes(placement), loose.map_or(&[], |nodes| &nodes.cordoned))
         };
         if !terms.is_empty() {
             affinity["nodeAffinity"][REQUIRED] = json!({"nodeSelectorTerms": terms});
@@ -96,6 +134,17 @@ impl Layout<'_> {
             map(&mut template["spec"]["nodeSelector"])
                 .entry(ARCH)
                 .or_insert_with(|| json!(architecture.values.first()));
+        }
+    }
+
+    /// Keeps Ray's submitter off cordoned nodes. The scheduler would favour them, because they are empty.
+    pub(super) fn avoid_cordoned_nodes(&self, template: &mut Value) {
+        if let Some((_, head)) = self.nodes.iter().find(|(group, nodes)| is_fixed(group) && !nodes.cordoned.is_empty())
+        {
+            let path = ["spec", "affinity", "nodeAffinity", REQUIRED, "nodeSelectorTerms"];
+            let terms =
+                list(path.into_iter().fold(template, |value, key| map(value).entry(key).or_insert(Value::Null)));
+            *terms = without_nodes(std::mem::take(terms), &head.cordoned);
         }
     }
 
@@ -134,10 +183,7 @@ impl Layout<'_> {
             let expressions = selector.iter().map(|requirement| json!(requirement)).chain(zones.clone());
             let mut term = json!({"matchExpressions": expressions.collect::<Vec<_>>()});
             for node in self.nodes.get(&placement.group).iter().flat_map(|nodes| &nodes.excluded) {
-                push(
-                    &mut term["matchFields"],
-                    [json!({"key": "metadata.name", "operator": "NotIn", "values": [node]})],
-                );
+                push(&mut term["matchFields"], [other_than(node)]);
             }
             term
         };

@@ -153,6 +153,7 @@ pub(super) fn submitter_template(layout: &Layout<'_>, image: &str) -> Value {
     layout.apply_overlay_to_helper(&mut template);
     layout.set_priority(&mut template);
     layout.set_architecture_of_head(&mut template);
+    layout.avoid_cordoned_nodes(&mut template);
     keep_node(&mut template);
     template
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use protocol::ids::GroupName;
+use protocol::ids::{GroupName, NodeName};
 use protocol::kubernetes::LabelRequirement;
 use serde::Deserialize;
 
@@ -65,6 +65,9 @@ pub struct GroupNodes {
     /// True if it is known that none of them is tainted for GPUs.
     #[n(4, default)]
     pub lacks_gpu_taint: bool,
+    /// Other nodes that were cordoned in Tidewater, if a template has to exclude them.
+    #[n(5, default)]
+    pub cordoned: Vec<NodeName>,
 }
 
 /// Devices by group. A group that is not in the map has whole GPUs of the device plugin, or none.

@@ -18,6 +18,7 @@
 //! join CLUSTER [region=R] [life=N] [last=N] [only=FRAMEWORK] [price=SKU:MILLI] [unfenced] [no-secrets]
 //!      [WORKLOAD/ATTEMPT:REVISION:STATE ...]
 //! lose CLUSTER · cordon C [REASON ...] · drain C [force] [most=N] [REASON ...] · uncordon C
+//!                                    these three also take C/NODE
 //! remove C [for-good] [REASON ...]
 //! outstanding CLUSTER                prints the commands that the agent has not confirmed
 //!

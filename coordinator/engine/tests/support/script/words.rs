@@ -171,7 +171,9 @@ pub(super) fn cordoning(verb: &str, words: &[&str]) -> Command {
     let options = ["force", "for-good"];
     let reason_words: Vec<&str> =
         words[1..].iter().filter(|w| !options.contains(w) && !w.starts_with("most=")).copied().collect();
-    let (cluster, reason) = (cluster(words[0]), Some(reason_words.join(" ")).filter(|reason| !reason.is_empty()));
+    let mut names = words[0].split('/');
+    let cluster = cluster(names.next().unwrap());
+    let reason = Some(reason_words.join(" ")).filter(|reason| !reason.is_empty());
     let to = match verb {
         "remove" => {
             let (reason, lost_for_good) = (reason.unwrap_or_default(), words.contains(&"for-good"));
@@ -184,5 +186,8 @@ pub(super) fn cordoning(verb: &str, words: &[&str]) -> Command {
         }
         _ => Cordoning::Lift,
     };
-    Command::Cordon { cluster, to }
+    match names.next() {
+        Some(node) => Command::CordonNode { cluster, node: node.parse().unwrap(), to },
+        None => Command::Cordon { cluster, to },
+    }
 }

@@ -213,6 +213,7 @@ impl Gate<'_> {
                 None => occupants.push(Occupant::of(pod)),
             }
         }
+        let cordoned = self.context.shared.nodes.cordoned_for(placement);
         for (pod, node) in assign(placement, &occupants, waiting) {
             let is_unusable = self.avoided.contains_key(node) || self.context.shared.nodes.is_closed(node);
             let is_loose = match self.manifests.follows_plan {
@@ -220,7 +221,7 @@ impl Gate<'_> {
                 // Only the templates of these groups say which other nodes will do.
                 false => self.gang.gets_later_pods(group),
             };
-            self.releases.add(pod, node, if is_loose { Tie::Preferred } else { Tie::Pinned });
+            self.releases.add(pod, node, if is_loose { Tie::Preferred(&cordoned) } else { Tie::Pinned });
         }
     }
 

@@ -47,7 +47,7 @@ impl Releases {
         self.0.get(name_of(pod)).map(|release| release.node.as_str())
     }
 
-    pub(super) fn add(&mut self, pod: &Pod, node: &str, tie: Tie) {
+    pub(super) fn add(&mut self, pod: &Pod, node: &str, tie: Tie<'_>) {
         let release = Release {
             version: pod.metadata.resource_version.clone(),
             node: node.to_owned(),

@@ -90,6 +90,7 @@ pub(super) fn objects(layout: &Layout<'_>, mut object: Value) -> Result<Framewor
             {
                 layout.set_architecture_of_head(own);
             }
+            layout.avoid_cordoned_nodes(own);
         }
     }
     remove(&mut object, &["status"]);

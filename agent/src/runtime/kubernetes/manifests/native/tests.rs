@@ -272,6 +272,25 @@ fn custom_submitter_blocks_disruption_and_inherits_selector() {
     assert_eq!(submitter["spec"]["nodeSelector"], json!({"kubernetes.io/arch": "amd64"}));
 }
 
+#[test]
+fn submitter_avoids_cordoned_nodes() {
+    for template in [None, Some(json!({"spec": {"containers": [container("submit", 0)]}}))] {
+        let mut job = ray_job();
+        if let Some(template) = template {
+            job["spec"]["submitterPodTemplate"] = template;
+        }
+        let order = ordered(job, &[("head", &[("n1", 1)]), ("train", &[("n1", 4)])]);
+        let mut context = submitted_by(SparkSubmitter::Operator);
+        context.gang_nodes.entry("head".parse().unwrap()).or_default().cordoned = vec!["n2".parse().unwrap()];
+        let made = Manifests::of(&order, &settings(), &context, None, PodSecurity::Usual).unwrap();
+        let affinity = &made.objects.last().unwrap().object["spec"]["submitterPodTemplate"]["spec"]["affinity"];
+        assert_eq!(
+            affinity["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]["nodeSelectorTerms"],
+            json!([{"matchFields": [{"key": "metadata.name", "operator": "NotIn", "values": ["n2"]}]}])
+        );
+    }
+}
+
 fn claim_template(class: &str) -> Value {
     let devices = json!({"requests": [{"name": "r", "exactly": {"deviceClassName": class}}]});
     json!({"kind": "ResourceClaimTemplate", "metadata": {"name": "t"}, "spec": {"spec": {"devices": devices}}})

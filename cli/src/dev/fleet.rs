@@ -53,7 +53,7 @@ pub struct Cluster {
 }
 
 /// A group of identical nodes.
-#[derive(Debug, Clone, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct Nodes {
     /// The prefix of the nodes' names, which are NAME-1, NAME-2 and so on.
@@ -86,16 +86,15 @@ impl Fleet {
     }
 
     fn read(file: Option<&Path>) -> anyhow::Result<Self> {
-        let (shown, text) = match file {
-            None => ("the built-in fleet".to_owned(), BUILT_IN.to_owned()),
-            Some(path) => {
-                let shown = path.display().to_string();
-                let text = std::fs::read_to_string(path).with_context(|| format!("can't read {shown}"))?;
-                (shown, text)
-            }
-        };
-        let fleet: Fleet = toml::from_str(&text).with_context(|| shown.clone())?;
-        fleet.check().with_context(|| shown)?;
+        let Some(path) = file else { return Self::parse(BUILT_IN).context("the built-in fleet") };
+        let text = std::fs::read_to_string(path).with_context(|| format!("can't read {}", path.display()))?;
+        Self::parse(&text).with_context(|| path.display().to_string())
+    }
+
+    /// Parses and checks the text of a fleet file.
+    pub fn parse(text: &str) -> anyhow::Result<Self> {
+        let fleet: Fleet = toml::from_str(text)?;
+        fleet.check()?;
         Ok(fleet)
     }
 

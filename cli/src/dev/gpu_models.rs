@@ -8,7 +8,7 @@ use protocol::sku::{ModelRule, Sku, UnknownSku};
 use serde::Deserialize;
 
 /// A `[[gpu-model]]` of the fleet file. It is checked as it is read, so that errors have its line.
-#[derive(Debug, Clone, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(try_from = "Written")]
 pub struct GpuModel(pub ModelRule);
 

@@ -7,6 +7,7 @@ pub mod federation;
 pub mod fleet;
 pub mod gpu_models;
 mod gpus;
+pub mod reload;
 mod sign_in;
 
 use std::path::PathBuf;
@@ -50,6 +51,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             .context("there is no home directory: choose a data directory with --data-dir")?,
     };
     let fleet = fleet::Fleet::load(args.fleet.as_deref())?;
+    let prices = reload::follow(args.fleet, &fleet, None)?;
     let settings = Settings { data_dir, port: args.port, fleet, nvml_lib: args.nvml_lib, is_secure: args.secure };
     // Signals are handled from here on, so that one during the start also leads to an orderly
     // shutdown.
@@ -58,6 +60,9 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         federation = Federation::start(settings) => federation?,
         () = ended.wait() => return Ok(()),
     };
+    for agent in federation.agents() {
+        agent.follow_prices(prices[&agent.cluster.name].clone());
+    }
     federation.print_ready();
     ended.wait().await;
     print_error_line!("stopping: ending all workloads");

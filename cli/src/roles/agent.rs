@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::probes::Probes;
 use super::{Peer, by_id};
 use crate::dev::fleet::Fleet;
+use crate::dev::reload;
 use crate::shutdown::ShutdownSignal;
 
 /// Runs the agent of a member cluster, which is a Kubernetes cluster or runs workloads as processes
@@ -124,6 +125,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     if let Some(kubernetes) = &mut kubernetes {
         kubernetes.settings.model_rules = fleet.gpu_models.iter().map(|model| model.0.clone()).collect();
     }
+    let prices = reload::follow(args.fleet, &fleet, Some(&cluster.name))?[&cluster.name].clone();
     let mut ended = ShutdownSignal::new()?;
     let config = agent::run::Config {
         cluster: cluster.info()?,
@@ -160,7 +162,9 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             return Ok(());
         }
     }
+    prepared.set_prices(prices.borrow().clone());
     let running = prepared.start().await?;
+    running.follow_prices(prices);
     for (framework, why) in &running.missing {
         print_error_line!("{framework} workloads can't run here: {why}");
     }

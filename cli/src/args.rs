@@ -105,6 +105,8 @@ pub enum Command {
     Clusters(commands::clusters::Args),
     /// Take clusters out of service and back: cordon, drain, uncordon, remove
     Cluster(commands::cluster::Args),
+    /// List the nodes of the fleet, or cordon, drain and uncordon single ones
+    Nodes(commands::nodes::Args),
     /// Show resource pools with their entitlement, usage and demand
     Pools(commands::pools::Args),
     /// Create, update or delete pools and ownership rules

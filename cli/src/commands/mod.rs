@@ -18,6 +18,7 @@ pub mod data;
 pub mod delete;
 pub mod describe;
 pub mod doctor;
+mod drain;
 pub mod follow;
 pub mod forecast;
 pub mod forget;
@@ -25,6 +26,7 @@ pub mod get;
 pub mod inline;
 pub mod login;
 pub mod logs;
+pub mod nodes;
 pub mod pool;
 pub mod pools;
 #[cfg(feature = "server")]
@@ -98,6 +100,7 @@ async fn dispatch(command: Command, global: Global, out: Out) -> anyhow::Result<
         Command::Pool(args) => pool::run(args, &global, &out).await,
         Command::Data(args) => data::run(args, &global, &out).await,
         Command::Cluster(args) => cluster::run(args, &global, &out).await,
+        Command::Nodes(args) => nodes::run(args, &global, &out).await,
         Command::Clusters(args) => clusters::run(args, &global, &out).await,
         Command::Upgrade(args) => upgrade::run(args, &global, &out).await,
         Command::Doctor(args) => doctor::run(args, &global, &out).await,

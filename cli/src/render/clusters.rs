@@ -99,7 +99,8 @@ pub fn nodes(nodes: &[NodeStatus], out: &Out) -> String {
     let remarks: Vec<String> = nodes.iter().filter_map(|node| node.quarantine.as_ref()).map(quarantine).collect();
     let has_unknown = nodes.iter().any(|node| node.sku.as_ref().is_some_and(Sku::is_unknown));
     let unknown = has_unknown.then_some("`tidewater clusters` says how to name GPUs whose model is unknown");
-    table.text(out) + &lines(remarks.iter().map(String::as_str).chain(unknown))
+    let cordons = nodes.iter().filter_map(|node| Some(node.cordon.as_ref()?.message.as_str()));
+    table.text(out) + &lines(cordons.chain(remarks.iter().map(String::as_str)).chain(unknown))
 }
 
 /// Explains a quarantine, with a line for each failure.

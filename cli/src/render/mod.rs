@@ -7,6 +7,7 @@ pub mod clusters;
 pub mod data;
 pub mod explanation;
 pub mod log_text;
+pub mod nodes;
 pub mod obstacle;
 pub mod pools;
 pub mod progress;

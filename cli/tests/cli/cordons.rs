@@ -130,3 +130,39 @@ fn a_quarantine_is_shown_and_lifted() {
     assert_eq!(run(&fake.url, &["cluster", "unquarantine", "eu-1", "gpu-1"]).stdout, "node/gpu-1 unquarantined\n");
     assert_eq!(asked(&fake, "POST"), [(format!("{EU}/nodes/gpu-1/unquarantine"), Value::Null)]);
 }
+
+fn node(left: u64) -> Value {
+    let condition = |kind, reason| json!({"type": kind, "reason": reason, "since": "2026-01-02T03:04:05.000Z"});
+    json!({"cluster": "eu-1", "name": "gpu-7", "sku": "H100", "gpus": 8, "running": left,
+        "conditions": [condition("Unhealthy", "not\u{1b}ready"), condition("Unschedulable", "by kubectl")],
+        "cordon": drained(left, drain(0, left, &[], &[]))["status"]["cordon"]})
+}
+
+#[test]
+fn node_commands_show_progress_and_remaining_conditions() {
+    let looks = AtomicUsize::new(0);
+    let fake = Fake::start(move |request| match request.method.as_str() {
+        "GET" if looks.fetch_add(1, Ordering::Relaxed) > 0 => ok(node(0)),
+        _ => ok(node(1)),
+    });
+    let ran = run(&fake.url, &["nodes", "drain", "eu-1/gpu-7", "--force", "--max-at-once", "2"]);
+    assert_eq!(ran.stdout, "node/eu-1/gpu-7 drained\n");
+    assert!(ran.stderr.contains("eu-1/gpu-7: 1 attempt left; 1 ending"), "{ran:?}");
+    let body = json!({"reason": null, "force": true, "maxAtOnce": 2});
+    assert_eq!(asked(&fake, "POST"), [(format!("{EU}/nodes/gpu-7/drain"), body)]);
+    assert!(run(&fake.url, &["nodes", "uncordon", "eu-1/gpu-7"]).stderr.contains("`kubectl uncordon gpu-7`"));
+    for bad in [&["nodes", "cordon", "gpu-7"][..], &["nodes", "--unhealthy", "drain", "eu-1/gpu-7"]] {
+        let ran = run(&fake.url, bad);
+        assert!(ran.code == 2 && ran.stderr.contains("CLUSTER/NODE"), "{ran:?}");
+    }
+}
+
+#[test]
+fn node_list_sends_filters_and_shows_reasons() {
+    let fake = Fake::start(|_| ok(list(7, &[node(1)])));
+    let ran = run(&fake.url, &["nodes", "--unhealthy", "--cordoned", "--cluster", "eu-1"]);
+    for text in ["eu-1/gpu-7", "Unhealthy,Unschedulable", "not ready; by kubectl"] {
+        assert!(ran.stdout.contains(text), "{ran:?}");
+    }
+    assert!(asked(&fake, "GET")[0].0.contains("unhealthy=true&cordoned=true&cluster=eu-1"));
+}

@@ -92,7 +92,7 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
             let lift = async |node: &NodeName| client.unquarantine(&name, node).await.map(Some);
             each("node", &nodes, out, lift, |_| "unquarantined").await
         }
-        ClusterAction::Drain(args) => drain::run(args, global, out).await,
+        ClusterAction::Drain(args) => super::drain::run(args.name, args.options, global, out).await,
         ClusterAction::Remove(RemoveArgs { name, reason, lost_for_good }) => {
             let client = connect(global, PATIENCE_TO_CHANGE)?;
             let work = client.remove_cluster(&name, reason.as_deref(), lost_for_good);

@@ -5,7 +5,9 @@ use std::sync::Mutex;
 use std::thread::available_parallelism;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use tests::simulation::{Coverage, Detection, SEEDS_A_BUG, Sweep, Total, Trial, Variation, planted, sweep};
+use tests::simulation::{
+    Coverage, Detection, FIRST_SEED_WITH_NODES, SEEDS_A_BUG, Sweep, Total, Trial, Variation, planted, sweep,
+};
 
 /// The number of fixed seeds. They show whether a change of the code breaks something.
 const FIXED_SEEDS: u64 = 150;
@@ -49,6 +51,12 @@ fn faults_break_no_invariant() {
     check(&total);
     assert_eq!(total.seeds, FIXED_SEEDS);
     assert!(total.faults > 5 * FIXED_SEEDS && total.virtual_hours > 0.5, "{total:?}");
+}
+
+#[test]
+fn node_drains_and_new_prices_break_no_invariant() {
+    let seeds = FIRST_SEED_WITH_NODES..FIRST_SEED_WITH_NODES + 30;
+    check(&sweep(&Sweep { stop_early: true, ..Sweep::new(seeds, jobs()) }, |_| {}));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coordinator::handle::ProposeError;
 use engine::commands::{Binding, Command, Cordoning, Edit, Expect, Outcome, Refusal};
-use protocol::ids::{AttemptId, ClusterName, GroupName, Namespace, PoolName, Uid, WorkloadKey, WorkloadName};
+use protocol::ids::{AttemptId, ClusterName, GroupName, Namespace, NodeName, PoolName, Uid, WorkloadKey, WorkloadName};
 use protocol::pool::{Lending, PoolSpec, QueueOrder, Quota, Quotas, Resource, WithinPool};
 use protocol::resources::{Cpu, Gpus, Memory, Span};
 use protocol::workload::{
@@ -47,9 +47,10 @@ pub(crate) enum ClientAction {
     Read,
     /// An operator, not a client, confirms that an attempt is gone.
     Forget(GoneConfirmation),
-    /// An operator, not a client, cordons, drains or uncordons a cluster.
+    /// An operator, not a client, cordons, drains or uncordons a cluster or one of its nodes.
     Cordon {
         cluster: ClusterName,
+        node: Option<NodeName>,
         to: Cordoning,
     },
     /// An operator, not a client, removes a cluster that has no attempts or is lost for good.
@@ -304,7 +305,12 @@ impl Clients {
                 Some(if *delete { Command::Delete { key } } else { Command::Cancel { key } })
             }
             ClientAction::Forget(word) => Some(word.command()),
-            ClientAction::Cordon { cluster, to } => Some(Command::Cordon { cluster: cluster.clone(), to: to.clone() }),
+            ClientAction::Cordon { cluster, node: Some(node), to } => {
+                Some(Command::CordonNode { cluster: cluster.clone(), node: node.clone(), to: to.clone() })
+            }
+            ClientAction::Cordon { cluster, node: None, to } => {
+                Some(Command::Cordon { cluster: cluster.clone(), to: to.clone() })
+            }
             ClientAction::Remove { cluster, lost_for_good } => {
                 let reason = "its lease has run out".to_owned();
                 Some(Command::RemoveCluster { cluster: cluster.clone(), reason, lost_for_good: *lost_for_good })
@@ -463,6 +469,7 @@ impl Simulation {
             (ClientAction::Forget(_), Refusal::NotAbandoned { .. } | Refusal::NoWorkload { .. }) => {}
             (ClientAction::Cordon { .. }, Refusal::ClusterRemoved { .. })
             | (ClientAction::Remove { .. }, Refusal::ClusterStays { .. }) => {}
+            (ClientAction::Cordon { node: Some(_), .. }, Refusal::NeedsLevel { .. }) => {}
             (ClientAction::Upgrade(_), Refusal::LevelStays { .. } | Refusal::NeedsLevel { .. }) => {}
             // The workload has changed since it was read, or it runs and can't leave its pool.
             (ClientAction::Edit(_), Refusal::Pool(_) | Refusal::Invalid(_) | Refusal::NoWorkload { .. }) => {}

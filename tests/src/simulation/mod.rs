@@ -47,6 +47,7 @@ mod variation;
 pub use hazards::not_yet;
 pub use invariants::oracle::{Coverage, Trial};
 pub use judge::Violation;
+pub use operator::FIRST_SEED_WITH_NODES;
 pub use reliability::{Detection, SEEDS_A_BUG, reliability_page};
 pub use shrink::{ShrunkSeed, shrink};
 pub use sweep::{Simulate, Sweep, sweep};

@@ -1,16 +1,19 @@
 //! The operator. It looks for attempts that the federation can't reach any more, checks the
 //! machine, and confirms truthfully if they are gone. It also cordons, drains and uncordons
 //! clusters, and in some simulations removes drained ones and lets them join again. After the last
-//! fault all clusters are present and uncordoned.
+//! fault all clusters are present and uncordoned. In some simulations it also cordons nodes and changes prices.
 
+use agent::cluster::Input;
 use engine::commands::{Command, Cordoning};
 use engine::state::State;
+use protocol::control::Price;
 use protocol::ids::{AttemptId, ClusterName, WorkloadKey};
 
 use super::clients::{ClientAction, Operation};
 use super::clock::SECOND;
 use super::federation::Simulation;
 use super::queue::SimulationEvent;
+use super::random::Random;
 
 /// The interval of the operator's actions.
 const EVERY_US: u64 = 2 * SECOND;
@@ -25,6 +28,9 @@ const REMOVES: u64 = 500;
 /// One in this number of simulations has removals. With removals fewer workloads fail over, so bugs
 /// in failover would be found later.
 const WORLDS_A_REMOVAL: u64 = 8;
+/// From this seed on, every other simulation has cordons of nodes and changes of prices. The seeds in which planted bugs
+/// must be found are below it.
+pub const FIRST_SEED_WITH_NODES: u64 = 10_000;
 
 /// The operator's confirmation that an attempt is gone.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,6 +57,18 @@ fn unseen(state: &State, place_of: impl Fn(&str) -> Option<usize>) -> Vec<(GoneC
     .collect()
 }
 
+/// Returns a cordon or a drain.
+fn closure(random: &mut Random) -> Cordoning {
+    let reason = Some("a new switch".to_owned());
+    match random.index(3) {
+        0 => Cordoning::Cordon { reason },
+        _ => {
+            let max_at_once = random.chance(300).then_some(1);
+            Cordoning::Drain { reason, force: random.chance(300), max_at_once }
+        }
+    }
+}
+
 impl Simulation {
     /// Acts on the state of one replica.
     pub(super) fn operator_looks(&mut self) {
@@ -70,10 +88,42 @@ impl Simulation {
                 self.begin(ClientAction::Forget(word), None);
             }
         }
+        let is_free = !self.clients.operations.values().any(Operation::is_of_a_cordon);
         self.operator_cordons(replica);
+        if is_free && self.seed >= FIRST_SEED_WITH_NODES && self.seed.is_multiple_of(2) {
+            self.operator_maintains_nodes(replica);
+        }
         self.operator_upgrades(replica);
         self.operator_cancels_too_large(replica);
         self.users_edit(replica);
+    }
+
+    /// Uncordons nodes, cordons or drains another, and changes the price of its GPUs.
+    fn operator_maintains_nodes(&mut self, replica: usize) {
+        let Some(core) = self.replicas[replica].core.as_ref() else { return };
+        let random = &mut self.dice.operator;
+        let mut actions = vec![];
+        for (name, cluster) in &core.state().clusters {
+            for node in cluster.node_cordons.keys().filter(|_| self.calm || random.chance(OPENS)) {
+                actions.push(ClientAction::Cordon {
+                    cluster: name.clone(),
+                    node: Some(node.clone()),
+                    to: Cordoning::Lift,
+                });
+            }
+        }
+        if !self.calm {
+            let agent = random.index(self.agents.len());
+            let config = &self.agents[agent].config;
+            let node = &config.nodes[random.index(config.nodes.len())];
+            let cluster = config.cluster.name.clone();
+            actions.push(ClientAction::Cordon { cluster, node: Some(node.name.clone()), to: closure(random) });
+            let price = node.sku.clone().map(|sku| Price { sku, milli_per_gpu_hour: 1_000 * random.between(1, 3) });
+            self.agent_takes(agent, Input::Prices(Vec::from_iter(price)));
+        }
+        for action in actions {
+            self.begin(action, None);
+        }
     }
 
     /// Cordons, drains, removes or uncordons a cluster, one action at a time.
@@ -101,19 +151,11 @@ impl Simulation {
             _ if self.calm || known.is_empty() || !random.chance(CORDONS) => None,
             _ => {
                 let cluster = known[random.index(known.len())].clone();
-                let reason = Some("a new switch".to_owned());
-                let to = match random.index(3) {
-                    0 => Cordoning::Cordon { reason },
-                    _ => {
-                        let max_at_once = random.chance(300).then_some(1);
-                        Cordoning::Drain { reason, force: random.chance(300), max_at_once }
-                    }
-                };
-                Some((cluster, to))
+                Some((cluster, closure(random)))
             }
         };
         if let Some((cluster, to)) = word {
-            self.begin(ClientAction::Cordon { cluster, to }, None);
+            self.begin(ClientAction::Cordon { cluster, node: None, to }, None);
         }
     }
 }

@@ -85,3 +85,43 @@ pub fn drained_and_removed(test_env: &TestEnvironment) -> anyhow::Result<TestRes
     federation.stop()?;
     Ok(TestResult::Passed)
 }
+
+/// A gang with one member on a drained node moves as a whole and without a retry, although the leader is killed.
+pub fn node_drained(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
+    let ledger = Ledger::new(test_env);
+    let mut federation = Federation::start(test_env)?;
+    let servers = federation.api.places().join(",");
+    let cli = |arguments: &[&str]| test_env.run(&[&["--server", &servers], arguments].concat());
+    let mut gang = ledger.workload("gang", 2, 100_000);
+    gang["spec"]["placement"] = json!({"regions": {"require": ["eu"]}, "spread": "nodes"});
+    gang["spec"]["retry"] = json!({"limit": 0});
+    federation.api.submit(&gang)?;
+    wait_for("its members", TIMEOUT, || Ok((ledger.count("start", "gang") == 2).then_some(())))?;
+
+    cli(&["nodes", "drain", "north/n-9"])?.with_code(3)?.says("cluster north has no node n-9")?;
+    cli(&["nodes", "drain", "north/n-1", "--dry-run"])?.with_code(0)?.prints("gang")?;
+    cli(&["nodes", "cordon", "north/n-1", "--reason", "new fans"])?.with_code(0)?;
+    for command in [&["capacity"][..], &["clusters", "north"], &["nodes", "--cordoned"]] {
+        cli(command)?.with_code(0)?.prints("new fans")?;
+    }
+    cli(&["nodes", "drain", "north/n-1", "--no-wait"])?.with_code(0)?;
+    let leader = federation.api.leader()? as usize;
+    federation.kill_coordinator(leader);
+    cli(&["nodes", "drain", "north/n-1"])?.with_code(0)?.prints("node/north/n-1 drained")?;
+    cli(&["describe", "gang"])?.with_code(0)?.prints("node north/n-1 is being drained (new fans)")?;
+
+    federation.kill_agent(0);
+    federation.start_agent(0)?;
+    wait_for("a reason", TIMEOUT, || {
+        Ok(cli(&["why", "gang"])?.out.contains("cordoned: n-1 (new fans)").then_some(()))
+    })?;
+    cli(&["nodes", "uncordon", "north/n-1"])?.with_code(0)?;
+    wait_for("its second attempt", TIMEOUT, || Ok((ledger.count("start", "gang") == 4).then_some(())))?;
+    cli(&["nodes", "unquarantine", "north/n-1"])?.with_code(0)?;
+    cli(&["nodes", "--cordoned", "--quarantined"])?.with_code(0)?.prints("No nodes match")?;
+    cli(&["cancel", "gang"])?.with_code(0)?;
+    federation.api.until("gang", &["Cancelled"], TIMEOUT)?;
+    ledger.check(&federation.api.workloads()?)?;
+    federation.stop()?;
+    Ok(TestResult::Passed)
+}

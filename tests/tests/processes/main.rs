@@ -57,6 +57,7 @@ mod paths;
 mod pauses;
 mod planes;
 mod pod_policy;
+mod prices;
 mod program;
 mod proxies;
 mod readme;
@@ -110,6 +111,8 @@ const TESTS: &[(&str, Test)] = &[
     ("monitoring::prometheus_agrees_with_api_across_leaders", monitoring::scraped),
     ("monitoring::alerts_have_runbooks_and_pass_their_cases", monitoring::alert_rules),
     ("monitoring::sign_in_hides_pools_from_probes", monitoring::private_pools),
+    ("cordons::node_drain_moves_whole_gang", cordons::node_drained),
+    ("prices::new_prices_need_no_restart", prices::reloaded),
     ("demo::succeeds_and_cleans_up", demo::plain),
     ("demo::survives_leader_kill", demo::chaos),
     ("pauses::agent_paused_beyond_lease_recovers", pauses::agent),

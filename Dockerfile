@@ -4,24 +4,19 @@
 # The image takes its libraries from BASE, whose glibc must be at least as new as BUILDER's.
 ARG BUILDER=docker.io/library/rust:1.95.0-bookworm
 ARG BASE=docker.io/library/debian:bookworm
-# `prebuilt` takes the programs from dist/programs instead of compiling them.
-ARG PROGRAMS=compiled
 
 FROM ${BUILDER} AS compiler
 WORKDIR /source
 COPY . .
 RUN deploy/packages/build /programs && rm -rf target
 
-FROM scratch AS compiled
+# For archives and packages: --target programs --output dist/programs
+FROM scratch AS programs
 COPY --from=compiler /programs/ /
 
-FROM scratch AS prebuilt
-COPY dist/programs/ /
-
-FROM ${PROGRAMS} AS programs
-
 FROM ${BASE} AS files
-COPY --from=programs / /programs/
+# `--build-context compiler=dist` takes dist/programs instead of compiling.
+COPY --from=compiler /programs/ /programs/
 COPY deploy/packages/image-root /
 RUN /image-root /programs /image
 

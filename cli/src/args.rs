@@ -26,7 +26,7 @@ pub struct Cli {
 #[command(next_help_heading = "Global options")]
 pub struct Global {
     /// The coordinator's URL, or several separated by commas [default: the server in the kubeconfig
-    /// that TIDEWATER_KUBECONFIG names, or in the one of `tidewater dev`]
+    /// that TIDEWATER_KUBECONFIG names, or that of `tidewater dev` or `tidewater install`]
     #[arg(long, global = true, env = "TIDEWATER_SERVER", hide_env_values = true, value_name = "URL")]
     pub server: Option<String>,
     /// A file with your token; TIDEWATER_TOKEN has the token itself [default: that of `tidewater
@@ -137,6 +137,12 @@ pub enum Command {
     Audit(commands::audit::Args),
     /// Print your token, as the exec plugin of a kubeconfig
     Credential,
+    /// Install or upgrade the coordinators in a Kubernetes cluster
+    Install(server_args!(crate::install::coordinators::Args)),
+    /// Add a Kubernetes cluster to the federation, or upgrade its agent
+    Join(server_args!(crate::install::join::Args)),
+    /// Remove Tidewater from a Kubernetes cluster
+    Uninstall(server_args!(crate::install::uninstall::Args)),
     /// Save all data of the coordinators to a file
     Backup(server_args!(commands::backup::Args)),
     /// Create the data directory of a new coordinator from a backup
@@ -184,6 +190,7 @@ pub const GROUPS: &[(&str, &[&str])] = &[
         ],
     ),
     ("Access", &["login", "logout", "whoami", "auth", "token", "access", "audit", "credential"]),
+    ("Installation", &["install", "join", "uninstall"]),
     ("Backups", &["backup", "restore", "resume"]),
     ("Try it", &["demo", "dev", "replay"]),
     ("Roles", &["coordinator", "agent", "node", "identity"]),

@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use tidewater_client::{ClientError, ConfigError};
 
+use crate::federation::TunnelError;
 use crate::render::Out;
 
 /// The exit codes in the help.
@@ -68,6 +69,9 @@ fn code(error: &anyhow::Error) -> u8 {
             ConfigError::NoServer { .. } | ConfigError::UnreadableKubeconfig { .. } => 4,
             _ => 2,
         };
+    }
+    if error.is::<TunnelError>() {
+        return 4;
     }
     match error.downcast_ref::<ClientError>() {
         Some(ClientError::BadServer { .. } | ClientError::BadProxy(_)) => 2,

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+#[cfg(feature = "server")]
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -46,11 +47,13 @@ impl Kubectl {
     }
 
     /// Returns an object, or `None` if it does not exist.
+    #[cfg(feature = "server")]
     pub async fn get<T: DeserializeOwned>(&self, kind: &str, name: &str) -> Result<Option<T>, ToolError> {
         self.0.json(&["get", &format!("{kind}/{name}"), "--ignore-not-found", "--output=json"], &[]).await
     }
 
     /// Lists the objects of kinds that are separated by commas, with options such as `--selector=…`.
+    #[cfg(feature = "server")]
     pub async fn list<T: DeserializeOwned>(&self, kinds: &str, options: &[&str]) -> Result<Vec<T>, ToolError> {
         #[derive(Deserialize)]
         struct List<T> {

@@ -29,8 +29,11 @@ mod demo;
 #[cfg(feature = "server")]
 mod dev;
 mod exit;
+mod federation;
 #[cfg(feature = "server")]
 mod guard;
+#[cfg(feature = "server")]
+mod install;
 mod kubectl;
 mod local_http;
 mod manifest;

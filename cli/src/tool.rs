@@ -54,6 +54,11 @@ impl Tool {
         self
     }
 
+    /// Returns the program's name, followed by the shared options.
+    pub fn command_line(&self) -> Vec<OsString> {
+        [self.program.into()].into_iter().chain(self.options.clone()).collect()
+    }
+
     /// Starts the program with pipes for all three streams. Dropping the child kills it.
     pub fn spawn(&self, args: &[&str]) -> Result<tokio::process::Child, ToolError> {
         let mut command = Command::new(self.program);

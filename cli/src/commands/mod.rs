@@ -54,7 +54,7 @@ use crate::exit::Failure;
 use crate::render::{Out, progress};
 use crate::server_feature::server_run;
 #[cfg(feature = "server")]
-use crate::{demo, dev, roles};
+use crate::{demo, dev, install, roles};
 
 /// Creates the runtime for a command. Long-running roles use all cores. Other commands need one
 /// thread and start faster with it. So does the node role, because each thread costs memory on
@@ -114,6 +114,9 @@ async fn dispatch(command: Command, global: Global, out: Out) -> anyhow::Result<
         Command::Token(args) => token::run(args, &global, &out).await,
         Command::Access(args) => access::run(args, &global, &out).await,
         Command::Audit(args) => audit::run(args, &global, &out).await,
+        Command::Install(args) => server_run!(args => Box::pin(install::coordinators::run(args, &global, &out)).await),
+        Command::Join(args) => server_run!(args => Box::pin(install::join::run(args, &global, &out)).await),
+        Command::Uninstall(args) => server_run!(args => Box::pin(install::uninstall::run(args, &global, &out)).await),
         Command::Backup(args) => server_run!(args => backup::run(args, &global, &out).await),
         Command::Restore(args) => server_run!(args => restore::run(args, &out)),
         Command::Resume(args) => resume::run(args, &global, &out).await,

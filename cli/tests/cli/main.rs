@@ -39,6 +39,7 @@ fn tidewater(server: Option<&str>, args: &[&str]) -> Command {
         command.env_remove(name);
     }
     command.env("COLUMNS", "100").env("XDG_DATA_HOME", "/nonexistent");
+    command.env("XDG_CONFIG_HOME", "/nonexistent").env_remove("TIDEWATER_FEDERATION");
     if let Some(server) = server {
         command.env("TIDEWATER_SERVER", server);
         // On a busy machine the first request alone can use up the default time for retries.

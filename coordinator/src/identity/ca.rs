@@ -33,7 +33,7 @@ pub const WARN_BEFORE_MS: u64 = 14 * DAY_MS;
 /// How long a replica can renew certificates until it needs a new issuer, in ms.
 const ISSUER_LIFE_MS: u64 = 5 * 365 * DAY_MS;
 /// An issuer is replaced if it expires within this time, in ms.
-const REPLACE_ISSUER_MS: u64 = 365 * DAY_MS;
+pub const REPLACE_ISSUER_MS: u64 = 365 * DAY_MS;
 
 /// The reason why a certificate was not issued.
 #[derive(Debug, thiserror::Error)]
@@ -214,7 +214,7 @@ fn has_key(ca: &CertificateDer<'_>, key: &KeyPair) -> bool {
 }
 
 /// Returns the name of an identity's directory.
-fn folder_name(identity: &Identity) -> String {
+pub fn folder_name(identity: &Identity) -> String {
     match identity {
         Identity::Replica(id) => format!("replica-{id}"),
         Identity::Cluster(cluster) => format!("cluster-{cluster}"),

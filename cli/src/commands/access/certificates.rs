@@ -1,6 +1,6 @@
 //! `tidewater access init` and `certificate`: the CA of the API and its users.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use access::ca::UserCa;
@@ -10,6 +10,8 @@ use tidewater_client::Url;
 use crate::exit::Failure;
 use crate::render::Out;
 use crate::roles::rotation::{Holders, Step, rotate};
+
+const ADMIN_KUBECONFIG: &str = "admin.kubeconfig";
 
 /// Arguments of `tidewater access init`.
 #[derive(Debug, clap::Args)]
@@ -54,35 +56,39 @@ fn server(url: Option<&Url>) -> &str {
 }
 
 /// Runs `tidewater access init`.
-pub fn init(InitArgs { ca: args, mut hosts, step }: InitArgs, out: &Out) -> anyhow::Result<()> {
+pub fn init(InitArgs { ca: args, hosts, step }: InitArgs, out: &Out) -> anyhow::Result<()> {
     if let Some(step) = step {
         rotate(&args.dir, Holders::Users, step)?;
     }
-    let ca = UserCa::open(&args.dir)?;
-    // A renewal that dropped a name would lock users out.
-    if hosts.is_empty() {
-        hosts = ca.hosts().unwrap_or_default();
-    }
-    let url = args.url.clone().or_else(|| ca.server()?.parse().ok());
-    hosts.extend(url.as_ref().and_then(|url| url.host_str()).map(|host| host.trim_matches(['[', ']']).to_owned()));
-    let server = server(url.as_ref());
-    ca.write_server(&hosts)?;
-    if !ca.access_file().exists() {
-        ca.write_access_file("[]")?;
-    }
-    let admin = args.dir.join("admin.kubeconfig");
-    let users = ca.users_kubeconfig();
-    access::write_private(&admin, &ca.admin_kubeconfig(server)?)?;
-    access::write_private(&users, &ca.kubeconfig(server, None)?)?;
+    let ca = write_all(&args.dir, args.url, hosts)?;
     if let Some(step) = step {
         print_error_line!("{}", step.advice(Holders::Users));
     }
     out.print(&format!(
         "{}: for `coordinator --access`; add your issuers\n{}: keep it secret\n{}: give it to everybody, for `tidewater login`\n",
         ca.access_file().display(),
-        admin.display(),
-        users.display()
+        args.dir.join(ADMIN_KUBECONFIG).display(),
+        ca.users_kubeconfig().display()
     ))
+}
+
+/// Writes a new certificate for the API and both kubeconfigs, and creates whatever else is missing.
+pub fn write_all(dir: &Path, url: Option<Url>, mut hosts: Vec<String>) -> anyhow::Result<UserCa> {
+    let ca = UserCa::open(dir)?;
+    // A renewal that dropped a name would lock users out.
+    if hosts.is_empty() {
+        hosts = ca.hosts().unwrap_or_default();
+    }
+    let url = url.or_else(|| ca.server()?.parse().ok());
+    hosts.extend(url.as_ref().and_then(|url| url.host_str()).map(|host| host.trim_matches(['[', ']']).to_owned()));
+    let server = server(url.as_ref());
+    ca.write_server(&hosts)?;
+    if !ca.access_file().exists() {
+        ca.write_access_file("[]")?;
+    }
+    access::write_private(&dir.join(ADMIN_KUBECONFIG), &ca.admin_kubeconfig(server)?)?;
+    access::write_private(&ca.users_kubeconfig(), &ca.kubeconfig(server, None)?)?;
+    Ok(ca)
 }
 
 /// Runs `tidewater access certificate`.

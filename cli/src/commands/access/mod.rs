@@ -1,7 +1,7 @@
 //! `tidewater access`: access bindings, and the certificates of the API and its users.
 
 #[cfg(feature = "server")]
-mod certificates;
+pub mod certificates;
 
 use std::collections::BTreeSet;
 

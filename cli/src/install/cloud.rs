@@ -1,0 +1,122 @@
+//! Recognises managed Kubernetes services by their nodes.
+
+use clap::ValueEnum;
+use serde_json::{Value, json};
+
+use super::target::Target;
+use super::{Json, helm, values};
+use crate::render::Out;
+
+/// A service for which the chart has a values file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Cloud {
+    Eks,
+    EksAuto,
+    Gke,
+    Aks,
+    Openshift,
+    None,
+}
+
+impl Cloud {
+    /// Returns its values, and says so.
+    pub fn values(self, nodes: &[Value], out: &Out) -> anyhow::Result<Value> {
+        if self == Self::None {
+            return Ok(Value::Null);
+        }
+        out.note(&format!("Using the settings for {} (see --cloud)", name(&self)));
+        let mut preset = helm::chart_values(&format!("values-{}.yaml", name(&self)))?;
+        let is_ipv6 = nodes.iter().any(|node| node.text("status.addresses.0.address").contains(':'));
+        if is_ipv6 && matches!(self, Self::Eks | Self::EksAuto) {
+            values::merge(&mut preset, &helm::chart_values("values-eks-ipv6.yaml")?);
+        }
+        Ok(preset)
+    }
+}
+
+/// How the pods of the node role get NVIDIA's library.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum NodeRole {
+    Default,
+    RuntimeClass,
+    Bottlerocket,
+    Gke,
+    Off,
+}
+
+impl NodeRole {
+    /// Returns the values below `node`.
+    pub fn values(self) -> Value {
+        if self == Self::Off { json!({"enabled": false}) } else { json!({"enabled": true, "flavor": name(&self)}) }
+    }
+}
+
+/// Returns an option's value as it is typed.
+pub fn name(value: &impl ValueEnum) -> String {
+    value.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+}
+
+/// Returns some nodes. All of a large cluster would take minutes.
+pub async fn sample_nodes(target: &Target) -> anyhow::Result<Vec<Value>> {
+    let list: Value = serde_json::from_str(&target.cluster.raw("/api/v1/nodes?limit=100").await?)?;
+    Ok(list.items("items").to_vec())
+}
+
+/// Returns the service that runs these nodes.
+pub fn detect(nodes: &[Value]) -> Cloud {
+    let labels = || nodes.iter().map(|node| node.at("metadata.labels"));
+    let has_label = |key: &str| labels().any(|labels| labels.get(key).is_some());
+    let runs_on = |provider: &str| nodes.iter().any(|node| node.text("spec.providerID").starts_with(provider));
+    if has_label("node.openshift.io/os_id") {
+        Cloud::Openshift
+    } else if labels().any(|labels| labels["eks.amazonaws.com/compute-type"] == "auto") {
+        Cloud::EksAuto
+    } else if runs_on("aws://") {
+        Cloud::Eks
+    // Other clusters on Google's machines lack GKE's driver folder.
+    } else if runs_on("gce://") && has_label("cloud.google.com/gke-nodepool") {
+        Cloud::Gke
+    } else if runs_on("azure://") {
+        Cloud::Aks
+    } else {
+        Cloud::None
+    }
+}
+
+/// Chooses the node role of a new member. `flavor` is the one that its values ask for, if any.
+pub async fn node_role(target: &Target, flavor: &str) -> anyhow::Result<NodeRole> {
+    let nodes = sample_nodes(target).await?;
+    let is_autopilot = nodes.iter().any(|node| node.name().starts_with("gk3-"));
+    Ok(if is_autopilot || helm::major_minor(&target.version) < Some((1, 32)) {
+        NodeRole::Off
+    } else if let Ok(role) = NodeRole::from_str(flavor, false) {
+        role
+    } else if nodes.iter().any(|node| node.text("status.nodeInfo.osImage").starts_with("Bottlerocket")) {
+        NodeRole::Bottlerocket
+    } else if target.cluster.get::<Value>("runtimeclass", "nvidia").await?.is_some() {
+        NodeRole::RuntimeClass
+    } else {
+        NodeRole::Default
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_select_a_preset() {
+        for (provider, labels, cloud) in [
+            ("aws:///eu-west-1a/i-1", json!({}), Cloud::Eks),
+            ("aws:///eu-west-1a/i-1", json!({"eks.amazonaws.com/compute-type": "auto"}), Cloud::EksAuto),
+            ("aws:///eu-west-1a/i-1", json!({"node.openshift.io/os_id": "rhcos"}), Cloud::Openshift),
+            ("gce://p/z/n", json!({"cloud.google.com/gke-nodepool": "a"}), Cloud::Gke),
+            ("gce://p/z/n", json!({}), Cloud::None),
+            ("azure:///subscriptions/s", json!({}), Cloud::Aks),
+            ("k3s://n", json!({}), Cloud::None),
+        ] {
+            assert_eq!(detect(&[json!({"metadata": {"labels": labels}, "spec": {"providerID": provider}})]), cloud);
+            assert_eq!(cloud.values(&[], &Out::plain()).unwrap().is_null(), cloud == Cloud::None);
+        }
+    }
+}

@@ -64,7 +64,9 @@ async fn look(
         };
         let port = spec.ports.iter().flatten().find(|port| port.protocol.as_deref() == Some("UDP"));
         let Some(port) = port.filter(|_| spec.type_.as_deref() == Some("LoadBalancer")) else { continue };
-        let Some(node_port) = port.node_port.filter(|_| !given.contains(&name)) else { continue };
+        // A service that was deleted and created again gets another address.
+        let uid = service.metadata.uid.unwrap_or_default();
+        let Some(node_port) = port.node_port.filter(|_| !given.contains(&uid)) else { continue };
         let address = Ipv4Addr::from(u32::from(link.host()) + FIRST + u32::try_from(given.len())?);
         let added = Command::new("ip")
             .args(["address", "add", &format!("{address}/32"), "dev", &link.interface()])
@@ -73,7 +75,7 @@ async fn look(
         ensure!(added.status.success(), "{address}: {}", String::from_utf8_lossy(&added.stderr));
         let socket = UdpSocket::bind((address, u16::try_from(port.port)?)).await?;
         ways.spawn(pass(Arc::new(socket), (link.node(), u16::try_from(node_port)?).into()));
-        given.insert(name.clone());
+        given.insert(uid);
         let status = json!({"status": {"loadBalancer": {"ingress": [{"ip": address.to_string()}]}}});
         let services: Api<Service> = Api::namespaced(services.clone().into_client(), &namespace);
         services.patch_status(&name, &PatchParams::default(), &Patch::Merge(&status)).await?;

@@ -95,7 +95,9 @@ impl TestEnvironment {
         let mut command = Command::new(tidewater());
         command.args(arguments).env(MARK, &self.mark).env("TMPDIR", self.path("tmp"));
         // The user's own servers and settings must not affect the test.
-        for name in ["TIDEWATER_SERVER", "TIDEWATER_KUBECONFIG", "TIDEWATER_TOKEN", "CLICOLOR_FORCE"] {
+        for name in
+            ["TIDEWATER_SERVER", "TIDEWATER_KUBECONFIG", "TIDEWATER_FEDERATION", "TIDEWATER_TOKEN", "CLICOLOR_FORCE"]
+        {
             command.env_remove(name);
         }
         // A developer's proxy can't reach the test bed's nodes.

@@ -7,7 +7,7 @@
 //! library. The coordinators must know exactly who uses each of them.
 
 use std::os::unix::fs::{MetadataExt, chown};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
@@ -64,19 +64,20 @@ pub fn as_it_is(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
 
 /// Makes the image of this build with the reference of the manifests. Returns its archive.
 pub fn image(test_env: &TestEnvironment) -> anyhow::Result<PathBuf> {
-    image_as(test_env, IMAGE)
+    image_as(test_env, IMAGE, &tidewater())
 }
 
-/// Makes the image with another reference.
-pub fn image_as(test_env: &TestEnvironment, reference: &str) -> anyhow::Result<PathBuf> {
-    let (program, guard, licence) = (tidewater(), pod_guard()?, folder().join("../LICENSE"));
-    let image = ProgramImage { reference, program: &program, beside: &[&guard], licence: &licence };
+/// Makes an image with another reference or program.
+pub fn image_as(test_env: &TestEnvironment, reference: &str, program: &Path) -> anyhow::Result<PathBuf> {
+    let guard = pod_guard()?;
+    let licence = folder().join("../LICENSE");
+    let image = ProgramImage { reference, program, beside: &[&guard], licence: &licence };
     let packed = pack(&image, &test_env.path(&reference.replace(['/', ':'], "-")))?;
     eprintln!("    the image: {} MiB, {}", packed.bytes >> 20, packed.digest);
     Ok(packed.archive)
 }
 
-/// Follows `docs/tasks/install.md`. Also creates disks, as an administrator would.
+/// Follows `docs/tasks/kustomize.md`. Also creates disks, as an administrator would.
 fn install(test_env: &TestEnvironment, kubectl: &Kubectl<'_>, gpus: &Gpus) -> anyhow::Result<()> {
     kubectl.install("namespace")?;
     give_disks(test_env, kubectl, "first")?;

@@ -5,6 +5,7 @@
 //! if any remain. Tests that this machine can't run are listed as ignored, with the reason.
 //! `TIDEWATER_SEED=N` changes the random times of kills, and a failure prints its seed.
 
+mod adoption;
 mod ageing;
 mod api;
 mod attempts;
@@ -73,6 +74,7 @@ mod torch;
 mod upgrades;
 mod upkeep;
 mod users;
+mod workstation;
 
 use std::process::ExitCode;
 
@@ -145,6 +147,7 @@ const TESTS: &[(&str, Test)] = &[
     ("bad_starts::errors_print_one_line_and_clean_up", bad_starts::one_line_each),
     ("bad_starts::roles_report_unusable_resources", bad_starts::roles),
     ("bad_starts::full_disk_is_reported", bad_starts::full_disk),
+    ("adoption::old_manifests_move_to_the_chart", adoption::of_old_manifests),
     ("ledger::checker_detects_duplicate_and_missing_runs", ledger::finds_faults),
     ("crashes::coordinator_kills_never_lose_or_duplicate_work", crashes::coordinators),
     ("crashes::agent_kills_never_lose_or_duplicate_work", crashes::agents),
@@ -223,6 +226,8 @@ const BEFORE_RELEASE: &[(&str, Test)] = &[
     ("manifests::missing_object_moves_job_to_next_cluster", manifests::missing_objects),
     ("issuers::external_issuers_authenticate_users_and_service_accounts", issuers::of_others),
     ("clients::informers_and_watchers_follow_all_changes", clients::follow_changes),
+    ("adoption::old_release_upgrades_under_a_job", adoption::of_old_release),
+    ("adoption::current_manifests_move_to_the_chart", adoption::of_current_manifests),
     ("flux::syncs_workloads_and_pools_and_finds_them_healthy", flux::syncs),
     ("grace::ray_and_spark_processes_save_state", grace::of_frameworks),
     ("grace::jobs_save_state_in_pods", grace::in_pods),

@@ -1,190 +1,154 @@
-//! Runs the commands in `docs/tasks` as they are written. They lead from two kubeconfigs to a
-//! federation that runs jobs in both clusters, each with a real node. Then the federation is
-//! upgraded, and a backup is restored, while jobs run. Load balancers and disks are simulated, and
-//! the images are those of this build.
+//! Runs the commands in `docs/tasks` as they are written, on two clusters with a real node each: installing,
+//! repeating that, upgrading and restoring while a job runs, and uninstalling.
 
-use std::os::unix::fs::symlink;
-use std::process::Command;
-use std::time::Duration;
+use std::os::unix::fs::PermissionsExt;
 
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
+use testbed::Image;
 use testbed::images::RAY_SQUARES;
-use testbed::node::check;
-use testbed::{
-    Binaries, Component, ControlPlane, Image, Images, NodeSettings, Settings, Tool, drivers_may_make_executors,
-};
 
-use super::api::Api;
-use super::balancer;
-use super::deploy::{Kubectl, NAMESPACE, folder};
-use super::environment::{MARK, TIMEOUT, TestEnvironment};
-use super::install::{IMAGE, batch, give_disks, hello, image, image_as, tell};
-use super::planes::{programs, runtime};
-use super::program::{Program, tidewater};
+use super::deploy::NAMESPACE;
+use super::environment::{TIMEOUT, TestEnvironment, wait_for};
+use super::install::{forward, give_disks, hello};
+use super::program::tidewater;
+use super::workstation::{CLUSTERS, CREATE_TOKEN, FEDERATION, Jobs, REGISTRY, WHOLE, Workstation, attempts, commands};
 use crate::TestResult;
 
-/// The sections of the pages.
-const INSTALL: &str = "## From two kubeconfigs to a federation";
-const UPGRADE: &str = "# Upgrade a federation";
-const RESTORE: &str = "### In Kubernetes";
-/// The image's reference in the manifests of the next release.
-const NEXT: &str = "localhost/tidewater:next";
-/// The clusters with their regions.
-const CLUSTERS: [(&str, &str); 2] = [("east", "eu"), ("west", "us")];
-/// If this variable is set, Ray and Spark also run during the upgrade, which takes some minutes
-/// more.
+/// If this variable is set, the upgrade replaces all pods while Ray and Spark run, which takes some minutes more.
 const FRAMEWORKS: &str = "TIDEWATER_TEST_FRAMEWORKS";
-/// The time limit for the commands of a section on a busy machine, and for Ray and Spark.
-const WHOLE: Duration = Duration::from_secs(600);
-/// The largest number of lines that users must type, after joining continuation lines.
-const LINES: usize = 10;
-
-/// Returns the first code block with this language in a section.
-fn block(text: &str, chapter: &str, language: &str) -> Option<String> {
-    let (_, after) = text.split_once(chapter)?;
-    let (_, block) = after.split_once(&format!("```{language}\n"))?;
-    Some(block.split_once("\n```")?.0.to_owned())
-}
 
 pub fn as_written(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
-    check()?;
-    let page = |path: &str| std::fs::read_to_string(folder().join("..").join(path));
-    let install = page("docs/tasks/install.md")?;
-    let script = block(&install, INSTALL, "sh").context("no commands to install")?;
-    let fleet = block(&install, INSTALL, "toml").context("no fleet.toml")?;
-    let upgrade = block(&page("docs/tasks/upgrade.md")?, UPGRADE, "sh").context("no commands to upgrade")?;
-    let restore = block(&page("docs/tasks/restore.md")?, RESTORE, "sh").context("no commands to restore")?;
-    ensure!(script.replace("\\\n", "").lines().count() <= LINES, "it is more than {LINES} lines");
-
-    let frameworks = std::env::var_os(FRAMEWORKS).is_some();
-    let wanted = if frameworks { &[Image::Batch, Image::Ray, Image::Spark][..] } else { &[Image::Batch] };
-    let operators = if frameworks { &[Component::KubeRay][..] } else { &[] };
-    let images = Images::provide(wanted, &|line| eprintln!("    {line}"))?;
-    let settings =
-        |name| Settings::with_real_node(test_env.path(name), NodeSettings::new(images.clone())).and(operators);
-    let binaries = programs(&[settings("none").tools(), vec![Tool::Kubectl]].concat())?;
-    let images = [image(test_env)?, image_as(test_env, NEXT)?];
-    let runtime = runtime()?;
-    let mut planes = vec![];
-    for (name, _) in CLUSTERS {
-        let plane = runtime.block_on(ControlPlane::start(&binaries, settings(name)))?;
-        images.iter().try_for_each(|image| plane.load_image(image))?;
-        if frameworks {
-            runtime.block_on(drivers_may_make_executors(&plane.client(), "default"))?;
+    let install = commands("install.md", "## Three commands")?;
+    ensure!(install.lines().count() == 3, "these are not three commands:\n{install}");
+    let jobs = if std::env::var_os(FRAMEWORKS).is_some() { Jobs::Frameworks } else { Jobs::Batch };
+    Workstation::with(test_env, CLUSTERS.len(), jobs, |admin| {
+        fails_early(admin)?;
+        admin.run(&install)?;
+        admin.run(CREATE_TOKEN)?;
+        keeps_secrets(admin)?;
+        runs_jobs(admin)?;
+        is_healthy(admin)?;
+        let job = admin.start_job("meanwhile", "us")?;
+        repeats(admin, &install)?;
+        refuses_mistakes(admin)?;
+        if jobs == Jobs::Frameworks {
+            upgrades(admin)?;
         }
-        planes.push(plane);
-    }
-    let kubectls =
-        planes.iter().map(|plane| Kubectl::of(test_env, &binaries, plane)).collect::<anyhow::Result<Vec<_>>>()?;
-    give_disks(test_env, &kubectls[0], "first")?;
-    let balancer = balancer::play(&runtime, &planes[0])?;
-
-    prepare(test_env, &binaries, &planes, &fleet)?;
-    let script = format!("{script}\ntidewater token create test --group tidewater:admins > token");
-    let used = run(test_env, &script).and_then(|()| {
-        let refusal = super::install::forward(test_env, &kubectls[0])?.1.workloads().err();
-        ensure!(refusal.is_some_and(|error| error.to_string().contains("401")), "a new installation is open");
-        used(test_env, &kubectls[0])?;
-        upgraded(test_env, &kubectls[0], &upgrade)?;
-        restored(test_env, &kubectls[0], &restore)
-    });
-    if used.is_err() {
-        kubectls.iter().for_each(tell);
-    }
-    used?;
-    drop(balancer);
-    for plane in planes {
-        plane.end()?;
-    }
-    Ok(TestResult::Passed)
+        restores(admin)?;
+        admin.check_undisturbed(&job)?;
+        admin.run("tidewater cancel meanwhile")?;
+        admin.api()?.1.until("meanwhile", &["Cancelled"], TIMEOUT)?;
+        uninstalls(admin)
+    })
 }
 
-/// Prepares a folder with the user's files.
-fn prepare(
-    test_env: &TestEnvironment,
-    binaries: &Binaries,
-    planes: &[ControlPlane],
-    fleet: &str,
-) -> anyhow::Result<()> {
-    let (place, bin) = (test_env.path("person"), test_env.path("person-bin"));
-    for folder in [&place, &bin] {
-        std::fs::create_dir(folder)?;
-    }
-    for ((name, _), plane) in CLUSTERS.iter().zip(planes) {
-        std::fs::copy(plane.kubeconfig(), place.join(name))?;
-    }
-    std::fs::write(place.join("fleet.toml"), fleet)?;
-    symlink(folder().canonicalize()?, place.join("deploy"))?;
-    symlink(tidewater(), bin.join("tidewater"))?;
-    symlink(binaries.path(Tool::Kubectl).context("kubectl was not asked for")?, bin.join("kubectl"))?;
-    // The image already exists.
-    std::fs::write(bin.join("cargo"), "#!/bin/sh\n[ \"$*\" = \"xtask images\" ]\n")?;
-    let executable = std::os::unix::fs::PermissionsExt::from_mode(0o755);
-    Ok(std::fs::set_permissions(bin.join("cargo"), executable)?)
+fn fails_early(admin: &Workstation<'_>) -> anyhow::Result<()> {
+    admin.fails("PATH=../bin tidewater install --context east", "`helm` is not on the PATH")?;
+    admin.fails("tidewater install --context north", "there is no context")?;
+    admin.fails("tidewater install --context west", "no default storage class")?;
+    admin.fails("tidewater join --context west --region us", "run `tidewater install` first")?;
+    admin.run("tidewater install --context east --dry-run > manifest; grep -q 'kind: StatefulSet' manifest")?;
+    ensure!(!admin.test_env.path(FEDERATION).join("ca").exists(), "a CA was created");
+    admin.fails("kubectl --context east get namespace tidewater", "not found")
 }
 
-/// Runs the commands of a section, and prints their output after the API could be reached.
-fn run(test_env: &TestEnvironment, script: &str) -> anyhow::Result<()> {
-    let mut command = Command::new("bash");
-    // The port forwarding ends with the shell.
-    let script = format!("trap 'kill $(jobs -p) 2>/dev/null || true' EXIT\n{script}\n");
-    command.args(["-euo", "pipefail", "-c", &script]).current_dir(test_env.path("person"));
-    let path = std::env::var("PATH").unwrap_or_default();
-    command.env("PATH", format!("{}:{path}", test_env.path("person-bin").display())).env(MARK, test_env.mark());
-    command.env("KUBECACHEDIR", test_env.path("kubectl")).env("TIDEWATER_KUBECONFIG", "access/admin.kubeconfig");
-    let mut program = Program::start("commands", command, &test_env.path("tmp"))?;
-    let status = program.until_ended(WHOLE)?;
-    let printed = program.out();
-    ensure!(status.success(), "the commands ended with {status}:\n{printed}\n{}", program.err());
-    let shown = printed.lines().skip_while(|line| !line.starts_with("Forwarding from"));
-    shown.for_each(|line| eprintln!("    | {line}"));
+fn keeps_secrets(admin: &Workstation<'_>) -> anyhow::Result<()> {
+    let refusal = forward(admin.test_env, &admin.kubectls[0])?.1.workloads().err();
+    ensure!(refusal.is_some_and(|error| error.to_string().contains("401")), "a new installation is open");
+    let directory = admin.test_env.path(FEDERATION);
+    ensure!(directory.metadata()?.permissions().mode() & 0o077 == 0, "others can read the directory");
+    let decode = "go-template={{range .items}}{{range .data}}{{base64decode .}}{{end}}{{end}}";
+    for ((name, _), kubectl) in CLUSTERS.iter().zip(&admin.kubectls) {
+        let secrets = kubectl.run(&["get", "secrets", "--all-namespaces", "--output", decode])?;
+        let has = |file: &str| std::fs::read_to_string(directory.join(file)).map(|key| secrets.contains(&key));
+        ensure!(has(&format!("ca/cluster-{name}/key.pem"))?, "{name} lacks its own key");
+        ensure!(!has("ca/ca.key")? && !has("access/ca.key")?, "{name} has a root key");
+        let values = admin.output(&format!("helm --kube-context {name} -n tidewater get values tidewater"))?;
+        ensure!(!values.contains("PRIVATE KEY"), "the values in {name} have a key");
+    }
     Ok(())
 }
 
-/// Forwards a port to the API, and returns an admin's client for it.
-fn forward(test_env: &TestEnvironment, kubectl: &Kubectl<'_>) -> anyhow::Result<(Program, Api)> {
-    let (forwarding, api) = super::install::forward(test_env, kubectl)?;
-    Ok((forwarding, api.with_token(std::fs::read_to_string(test_env.path("person/token"))?.trim())?))
+fn runs_jobs(admin: &Workstation<'_>) -> anyhow::Result<()> {
+    for (name, region) in CLUSTERS {
+        let mut workload = hello(name);
+        workload["spec"]["placement"] = json!({"regions": {"require": [region]}});
+        admin.test_env.write("home/job.yaml", &workload.to_string())?;
+        admin.run(&commands("install.md", "## Use it")?)?;
+        let workload: Value = serde_json::from_str(&admin.output(&format!("tidewater get {name} -o json"))?)?;
+        ensure!(workload["status"]["phase"] == "Succeeded" && workload["status"]["cluster"] == name, "{workload}");
+    }
+    Ok(())
 }
 
-/// Installs the manifests of another release while a job runs.
-fn upgraded(test_env: &TestEnvironment, kubectl: &Kubectl<'_>, script: &str) -> anyhow::Result<()> {
-    let (forwarding, api) = forward(test_env, kubectl)?;
-    api.submit(&batch("meanwhile", json!(["sleep", "3600"])))?;
-    let before = api.until("meanwhile", &["Running"], TIMEOUT)?;
-    let others = if std::env::var_os(FRAMEWORKS).is_some() { frameworks() } else { vec![] };
-    for (name, workload) in &others {
-        api.submit(workload)?;
+fn is_healthy(admin: &Workstation<'_>) -> anyhow::Result<()> {
+    let mut report = Value::Null;
+    let healthy = wait_for("a report without problems", TIMEOUT, || {
+        let doctor = "tidewater doctor --context east --context west --request-timeout 2m -o json || true";
+        report = serde_json::from_str(&admin.output(doctor)?)?;
+        // The coordinators' disks are folders of this machine, which may well be full.
+        let is_harmless =
+            |found: &Value| found["severity"] == "note" || found["problem"].to_string().contains("% full");
+        let is_complete = report["notChecked"].as_array().into_iter().flatten().all(|check| check["failed"] != true);
+        Ok((is_complete && report["findings"].as_array().context("no findings")?.iter().all(is_harmless)).then_some(()))
+    });
+    healthy.with_context(|| format!("{report:#}"))
+}
+
+/// Repeated commands restart nothing and keep earlier settings, even after one was killed.
+fn repeats(admin: &Workstation<'_>, install: &str) -> anyhow::Result<()> {
+    let before = admin.pods()?;
+    admin.run("tidewater join --context west --price H100=2.5")?;
+    admin.run(
+        r#"set -m; tidewater install --context east & command=$!
+        read -rt 120 _ < <(exec kubectl --context east -n tidewater get secrets -l owner=helm,version=3 -w -o name --request-timeout 120s)
+        kill -KILL -- -$command $! || true"#,
+    )?;
+    admin.run(install)?;
+    ensure!(admin.pods()? == before, "pods were restarted: {before:?}");
+    let settings = admin.kubectls[1].get(&["configmap", "agent", "--namespace", NAMESPACE])?;
+    ensure!(settings["data"]["fleet.toml"].to_string().contains("2.5"), "the price is gone: {settings}");
+    Ok(())
+}
+
+fn refuses_mistakes(admin: &Workstation<'_>) -> anyhow::Result<()> {
+    admin.run(&format!("tidewater identity --ca other/ca --replica 1; cp -r ../{FEDERATION} copy; rm copy/*.json"))?;
+    for (command, reason) in [
+        ("install --context east --dir lost", "already belongs to a federation"),
+        ("join --context west --dir other", "belongs to another federation"),
+        ("join --context west --name south", "has already joined as west"),
+        ("join --context west --namespace second", "already has Tidewater in the namespace"),
+        ("install --context west", "a second set could run jobs twice"),
+        ("install --context west --dir copy", "a second set could run jobs twice"),
+        ("install --replicas 1", "three coordinators can't become one"),
+        ("uninstall --context west", "jobs are running"),
+        ("uninstall --context east --delete-data", "uninstall west first"),
+    ] {
+        admin.fails(&format!("tidewater {command}"), reason)?;
+    }
+    Ok(())
+}
+
+/// Moves to another image, which members inherit.
+fn upgrades(admin: &Workstation<'_>) -> anyhow::Result<()> {
+    let next = format!("{REGISTRY}/tidewater:next");
+    admin.load_image(&next, &tidewater())?;
+    let (forwarding, api) = admin.api()?;
+    for (name, workload) in frameworks() {
+        api.submit(&workload)?;
         api.until(name, &["Starting", "Running"], WHOLE)?;
     }
     drop(forwarding);
-    let (deploy, next) = (test_env.path("person/deploy"), test_env.path("next"));
-    let copied = Command::new("cp").args(["--recursive", "--dereference"]).arg(&deploy).arg(&next).status()?;
-    ensure!(copied.success(), "the manifests can't be copied");
-    for part in ["coordinator/statefulset.yaml", "agent/deployment.yaml"] {
-        let manifest = std::fs::read_to_string(next.join(part))?;
-        ensure!(manifest.contains(IMAGE), "{part} names no image of this release");
-        std::fs::write(next.join(part), manifest.replace(IMAGE, NEXT))?;
-    }
-    std::fs::remove_file(&deploy)?;
-    symlink(&next, &deploy)?;
-    run(test_env, script)?;
-    let pods = kubectl.get(&["pods", "--namespace", NAMESPACE])?;
-    let pods = pods["items"].as_array().cloned().unwrap_or_default();
-    let images = pods.iter().map(|pod| &pod["spec"]["containers"][0]["image"]);
-    ensure!(pods.len() >= 4 && images.clone().all(|image| image == NEXT), "{:?}", images.collect::<Vec<_>>());
-    let (_forwarding, api) = forward(test_env, kubectl)?;
-    let after = api.until("meanwhile", &["Running"], TIMEOUT)?;
-    let attempts = |workload: &Value| workload["status"]["attempts"].as_array().map_or(0, Vec::len);
-    ensure!(attempts(&before) == 1 && attempts(&after) == 1, "it began again: {after:#}");
-    for (name, _) in &others {
+    let script = commands("upgrade.md", "# Upgrade a federation")?;
+    admin.run(&script.replace("tidewater install", &format!("tidewater install --image {next}")))?;
+    admin.check_image(&next)?;
+    let (_forwarding, api) = admin.api()?;
+    for (name, _) in frameworks() {
         let ended = api.until(name, &["Succeeded"], WHOLE)?;
         ensure!(attempts(&ended) == 1, "{name} began again: {ended:#}");
-        eprintln!("    {name} ran through the upgrade and succeeded");
     }
-    api.cancel("meanwhile")?;
-    api.until("meanwhile", &["Cancelled"], TIMEOUT).map(drop)
+    Ok(())
 }
 
 /// Returns Ray and Spark workloads for the second cluster, since the first one's node runs the
@@ -211,39 +175,32 @@ fn frameworks() -> Vec<(&'static str, Value)> {
     vec![of("trains", "ray", ray), of("sums", "spark", spark)]
 }
 
-/// Deletes all disks of the coordinators, and restores a backup while a job runs.
-fn restored(test_env: &TestEnvironment, kubectl: &Kubectl<'_>, script: &str) -> anyhow::Result<()> {
-    let (forwarding, api) = forward(test_env, kubectl)?;
-    api.submit(&batch("survives", json!(["sleep", "3600"])))?;
-    api.until("survives", &["Running"], TIMEOUT)?;
-    let backup = test_env.path("person/tw.backup").display().to_string();
-    test_env
-        .run(&["--server", &api.places().join(","), "--token-file", "person/token", "backup", &backup])?
-        .with_code(0)?;
-    drop(forwarding);
-    give_disks(test_env, kubectl, "second")?;
-    run(test_env, script)?;
-    let (_forwarding, api) = forward(test_env, kubectl)?;
-    let after = api.until("survives", &["Running"], TIMEOUT)?;
-    let attempts = after["status"]["attempts"].as_array().map_or(0, Vec::len);
-    ensure!(attempts == 1, "it began again: {after:#}");
-    api.until("east", &["Succeeded"], TIMEOUT)?;
-    api.cancel("survives")?;
-    api.until("survives", &["Cancelled"], TIMEOUT).map(drop)
+/// Deletes all disks of the coordinators, and restores a backup.
+fn restores(admin: &Workstation<'_>) -> anyhow::Result<()> {
+    admin.run("tidewater backup tw.backup")?;
+    give_disks(admin.test_env, &admin.kubectls[0], "second")?;
+    admin.run(&commands("restore.md", "### In Kubernetes")?)
 }
 
-/// Runs a job in each cluster through the same coordinators.
-fn used(test_env: &TestEnvironment, kubectl: &Kubectl<'_>) -> anyhow::Result<()> {
-    let (forwarding, api) = forward(test_env, kubectl)?;
-    for (name, region) in CLUSTERS {
-        let mut workload = hello(name);
-        workload["spec"]["placement"] = json!({"regions": {"require": [region]}});
-        api.submit(&workload)?;
+fn uninstalls(admin: &Workstation<'_>) -> anyhow::Result<()> {
+    admin.run(&commands("uninstall.md", "## One cluster")?)?;
+    admin.fails("tidewater join --context west --name east", "another Kubernetes cluster has joined as east")?;
+    admin.run("kubectl config set-context arn:aws:eks:x:1:cluster/west --cluster west --user west")?;
+    admin.fails("tidewater join --context arn:aws:eks:x:1:cluster/west", "choose one with --name")?;
+    admin.run(&commands("uninstall.md", "## The coordinators")?)?;
+    wait_for("the end of all pods", TIMEOUT, || Ok(admin.pods()?.is_empty().then_some(())))?;
+
+    // The data is still there, also after an installation with a mistake.
+    let wrong = "tidewater install --image localhost/missing --set image.pullPolicy=Never";
+    admin.fails(wrong, "can't pull the image localhost/missing")?;
+    admin.run("tidewater install --image $REGISTRY/tidewater")?;
+    admin.api()?.1.until("east", &["Succeeded"], TIMEOUT)?;
+
+    admin.run(&commands("uninstall.md", "## The data")?)?;
+    for kubectl in &admin.kubectls {
+        let kinds = "statefulsets,deployments,services,persistentvolumeclaims,secrets";
+        let left = kubectl.run(&["get", kinds, "--namespace", NAMESPACE, "--output", "name"])?;
+        ensure!(left.is_empty(), "these are left: {left}");
     }
-    for (name, _) in CLUSTERS {
-        let workload = api.until(name, &["Succeeded"], TIMEOUT)?;
-        ensure!(workload["status"]["cluster"] == name, "it ran elsewhere: {workload}");
-    }
-    drop(forwarding);
     Ok(())
 }

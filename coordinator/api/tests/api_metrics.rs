@@ -14,7 +14,7 @@ use protocol::ids::{AttemptId, CommandNumber, Incarnation, LogIndex, Uid, UnixMs
 use protocol::sku::Sku;
 use serde_json::{Value, json};
 
-use crate::api_core::http::{Served, serve};
+use crate::api_core::http::{JSON, Served, serve};
 use crate::api_core::{Core, info, key, node, now};
 
 const PROMETHEUS: (&str, &str) = ("x-prometheus-scrape-timeout-seconds", "10");
@@ -159,6 +159,14 @@ async fn idle_gpus_and_faulty_nodes_are_counted() {
     }
     assert_eq!(["", "held", "free", "sick"].map(|state| sum(&text, "cluster_gpus", state)), [12.0, 6.0, 5.0, 1.0]);
     assert_eq!(values(&text, "cluster_nodes", "unhealthy"), [0.0, 1.0]);
+
+    let cordon = api.ask("POST", "/apis/tidewater.dev/v1/clusters/eu/nodes/sick/cordon", &[JSON], "{}").await;
+    assert_eq!(cordon.code, 200, "{}", cordon.body);
+    // Gauges of two nodes are reused for 0.2 ms.
+    tokio::time::sleep(Duration::from_millis(1)).await;
+    let text = api.get("/metrics").await.body;
+    assert_eq!(["unhealthy", "cordoned"].map(|state| sum(&text, "cluster_nodes", state)), [0.0, 1.0]);
+    assert_eq!(sum(&text, "cluster_gpus", "unavailable"), 3.0);
 }
 
 #[tokio::test]

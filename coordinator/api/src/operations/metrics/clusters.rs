@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinator::fleet::Symptoms;
 use coordinator::handle::View;
 use engine::plan::Overview;
-use protocol::capacity::NodeState;
-use protocol::ids::ClusterName;
+use engine::state::Cluster;
+use protocol::api::NodeConditionKind;
 use protocol::pool::Resource;
 use protocol::sku::Sku;
 
@@ -40,7 +41,7 @@ pub(super) fn gauges(view: &View<'_>, overview: &Overview, names: &Names) -> Gau
         if let Some(age_ms) = supply::age_ms(view.capacity.clusters.get(name)) {
             ages.raise_to(labels.clone(), from_milli(age_ms));
         }
-        let counted = count_nodes(view, name);
+        let counted = count_nodes(view, cluster);
         for (sku, supply) in supply::by_sku(view, cluster) {
             let labels = names.models.labels(&(name.clone(), sku.clone()));
             for state in NODE_STATES {
@@ -60,17 +61,21 @@ pub(super) fn gauges(view: &View<'_>, overview: &Overview, names: &Names) -> Gau
 }
 
 /// Counts a cluster's nodes by model and state.
-fn count_nodes<'a>(view: &View<'a>, cluster: &ClusterName) -> BTreeMap<(Option<&'a Sku>, &'a str), u64> {
-    let quarantined: BTreeSet<_> = quarantines::of_cluster(view, cluster).iter().map(|node| node.name).collect();
+fn count_nodes<'a>(view: &View<'a>, cluster: &Cluster) -> BTreeMap<(Option<&'a Sku>, &'a str), u64> {
+    let name = &cluster.info.name;
+    let quarantined: BTreeSet<_> = quarantines::of_cluster(view, name).iter().map(|node| node.name).collect();
     let mut counts = BTreeMap::new();
-    for node in view.capacity.clusters.get(cluster).into_iter().flat_map(|frame| &frame.nodes) {
-        let has_fault = node.sick > 0 || node.traits.as_ref().is_some_and(|traits| traits.gpu_condition.is_some());
-        let state = match node.state {
-            _ if quarantined.contains(&node.name) => "quarantined",
-            _ if has_fault => "unhealthy",
-            NodeState::Stale => "unhealthy",
-            NodeState::Cordoned => "cordoned",
-            NodeState::Ready => "ready",
+    for node in view.capacity.clusters.get(name).into_iter().flat_map(|frame| &frame.nodes) {
+        let has = |wanted| Symptoms::of(node).conditions().any(|(kind, _)| kind == wanted);
+        // A cordon comes first, so that it ends the alerts about a node that waits for repair.
+        let state = if cluster.node_cordons.contains_key(&node.name) || has(NodeConditionKind::Unschedulable) {
+            "cordoned"
+        } else if quarantined.contains(&node.name) {
+            "quarantined"
+        } else if has(NodeConditionKind::Unhealthy) {
+            "unhealthy"
+        } else {
+            "ready"
         };
         *counts.entry((node.sku.as_ref(), state)).or_default() += 1;
     }

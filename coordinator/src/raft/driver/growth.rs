@@ -89,6 +89,15 @@ impl Driver {
         Ok(())
     }
 
+    /// Counts the time since an added replica last heard of a leader. Raft refuses all votes until that is
+    /// an election timeout, so a founder that crashed during the copy could not be elected again.
+    pub(super) fn tick_without_campaign(&mut self) {
+        if matches!(self.store().origin(), Some(ReplicaOrigin::Added(_))) {
+            let elapsed = &mut self.node.raft.election_elapsed;
+            *elapsed = (*elapsed + 1).min(self.config.election_ticks);
+        }
+    }
+
     /// Returns whether this replica was added when the log ended at `end`, and a candidate has that log.
     pub(super) fn may_vote_early(&self, end: LogPosition, request: &PeerMessage) -> bool {
         let candidate = LogPosition { term: request.log_term, index: request.index };

@@ -190,6 +190,8 @@ impl Driver {
         if self.may_vote() {
             self.set_election_timeout();
             self.node.tick();
+        } else {
+            self.tick_without_campaign();
         }
     }
 

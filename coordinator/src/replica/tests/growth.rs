@@ -143,6 +143,7 @@ fn growth_survives_a_crash_at_every_write() {
     let single = Machines::single();
     for (victim, fate) in [(1, Fate::Lost), (1, Fate::Kept), (2, Fate::Lost), (3, Fate::Kept)] {
         for write in 0.. {
+            println!("replica {victim} crashes at write {write}: {fate:?}");
             let mut machines = single.copy();
             machines.start(&ALL);
             machines.disks[&victim].arm_crash(write);

@@ -38,7 +38,7 @@ pub fn of_processes(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
         copy(&test_env.path(AGENT), &old, &["ca.pem"])?;
         federation.agent(0)?.terminate()?;
         federation.start_agent_as(0, &old.display().to_string())?;
-        federation.agent(0)?.says("UnknownIssuer", TIMEOUT)?;
+        federation.agent(0)?.says("it rejects the local certificate", TIMEOUT)?;
         restart_agent(&mut federation)?;
     }
     jobs.finish(&federation)?;

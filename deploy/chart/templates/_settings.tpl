@@ -48,7 +48,7 @@ gpus = {{ int . }}
 {{- define "tidewater.agent.settings" }}
 {{- if not .Values.agent.existingConfigMap }}
 {{- $fleet := include "tidewater.fleet" . | fromToml }}
-{{- range $fleet.cluster }}
+{{- range kindIs "slice" $fleet.cluster | ternary $fleet.cluster list }}
 {{- if eq (toString .name) $.Values.agent.cluster }}
 {{- list (omit . "prices") (get $fleet "gpu-model") (include "tidewater.coordinators" $) | toJson }}
 {{- end }}

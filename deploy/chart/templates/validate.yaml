@@ -23,9 +23,6 @@
 
 {{- if $coordinator.enabled }}
   {{- $replicas := int $coordinator.replicas }}
-  {{- if lt (len $coordinator.identitySecrets) $replicas }}
-    {{- fail "coordinator.identitySecrets: name one Secret for each replica" }}
-  {{- end }}
   {{- if not (has (len $coordinator.outside.perReplica) (list 0 $replicas)) }}
     {{- fail "coordinator.outside.perReplica: give one entry for each replica, or none" }}
   {{- end }}
@@ -73,7 +70,7 @@
     {{- with $fleet.Error }}
       {{- fail (printf "agent.fleet: %s. It takes the file's text: --set-file agent.fleet=fleet.toml" .) }}
     {{- end }}
-    {{- if not (and (kindIs "slice" $fleet.cluster) (include "tidewater.agent.settings" .)) }}
+    {{- if not (include "tidewater.agent.settings" .) }}
       {{- fail (printf "agent.fleet has no [[cluster]] named %q: add it, or correct agent.cluster" $agent.cluster) }}
     {{- end }}
   {{- end }}

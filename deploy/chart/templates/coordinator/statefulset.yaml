@@ -1,6 +1,10 @@
 {{- if .Values.coordinator.enabled }}
 {{- $role := .Values.coordinator }}
 {{- $replicas := include "tidewater.replicas" . | splitList " " }}
+{{- /* Helm renders this file before validate.yaml. */}}
+{{- if lt (len $role.identitySecrets) (len $replicas) }}
+{{- fail "coordinator.identitySecrets: name one Secret for each replica" }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

@@ -47,7 +47,7 @@ pub struct Args {
     /// The same, but the file may be missing until it has been used once with this data directory
     #[arg(long, value_name = "FILE", conflicts_with = "access")]
     pub access_if_exists: Option<PathBuf>,
-    /// Another address for /healthz, /readyz and /metrics alone, for probes and Prometheus
+    /// Another address for /healthz, /readyz, /metrics and this replica's /warnings alone, without sign-in
     #[arg(long, value_name = "ADDRESS")]
     pub probes: Option<SocketAddr>,
     /// Serve the metrics of pools at --probes despite sign-in. Whoever reaches that address sees the names, quotas

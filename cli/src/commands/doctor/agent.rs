@@ -33,6 +33,7 @@ pub async fn examine(client: Client, limit: Duration) -> Survey {
     let subject = format!("agent {}", client.server());
     if let Some(reading) = survey.report.input(&subject, CHECKED, within(limit, read(&client)).await) {
         check(&subject, &reading, &mut survey);
+        survey.asked.insert(reading.0.cluster);
         survey.report.examined.insert(subject);
     }
     survey

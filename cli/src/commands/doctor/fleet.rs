@@ -54,9 +54,11 @@ impl Fleet {
             }
             if inside.is_none() {
                 found.extend(setup(status));
+            }
+            if inside.is_none() && !survey.asked.iter().any(|asked| asked.as_str() == name) {
                 survey.versions.extend(status.agent_version.clone().map(|version| (subject.clone(), version)));
                 let what = "the cluster from inside (UDP, clocks, pods, rights, operators, storage)";
-                survey.report.skip(&subject, what, "this needs its --context, or --agent without Kubernetes");
+                survey.report.skip(&subject, what, "its agent was not reached through --context or --agent");
             }
             found.into_iter().for_each(|finding| survey.report.add(&subject, finding));
         }

@@ -12,6 +12,7 @@ mod replica;
 mod report;
 mod survey;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ use crate::args::Global;
 use crate::exit::Failure;
 use crate::kubectl::KubeArgs;
 use crate::render::{Out, age, progress};
-use crate::server::{PATIENCE_TO_READ, connect};
+use crate::server::{PATIENCE_TO_READ, connect, default_directory};
 
 /// Arguments of `tidewater doctor`.
 #[derive(Debug, clap::Args)]
@@ -50,7 +51,7 @@ pub struct Args {
 }
 
 impl Args {
-    fn clusters(&self) -> anyhow::Result<Vec<KubeArgs>> {
+    fn clusters(&self, global: &Global) -> anyhow::Result<Vec<KubeArgs>> {
         let cluster = |context| KubeArgs { context, kubeconfig: self.kubeconfig.clone() };
         if !self.contexts.is_empty() {
             return Ok(self.contexts.iter().cloned().map(Some).map(cluster).collect());
@@ -58,7 +59,11 @@ impl Args {
         if self.kubeconfig.is_some() {
             return Ok(vec![cluster(None)]);
         }
-        Ok(vec![])
+        let record = default_directory(global).map(|directory| directory.record()).transpose()?.unwrap_or_default();
+        let sites = record.coordinators.into_iter().chain(record.clusters.into_values().map(|member| member.site));
+        // The coordinators' cluster may also be a member.
+        let by_uid: BTreeMap<_, _> = sites.map(|site| (site.uid, site.kube)).collect();
+        Ok(by_uid.into_values().collect())
     }
 }
 
@@ -69,11 +74,13 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
     if limit.is_zero() {
         return Err(Failure::input("--request-timeout must be longer than 0, such as 10s").into());
     }
-    let clusters = args.clusters()?;
+    let clusters = args.clusters(global)?;
     let agents = args.agents.iter().map(|url| Client::new(url)).collect::<Result<Vec<_>, _>>()?;
     let mut survey = Survey::default();
     let is_unset = |error: &anyhow::Error| matches!(error.downcast_ref(), Some(ConfigError::NoServer { .. }));
-    let client = (!args.no_api).then(|| connect(global, PATIENCE_TO_READ));
+    // Opening a tunnel to the API counts as one request.
+    let impatient = Global { timeout: Some(args.request_timeout), ..global.clone() };
+    let client = (!args.no_api).then(|| connect(&impatient, PATIENCE_TO_READ));
     let client = match client.filter(|client| !client.as_ref().is_err_and(is_unset)) {
         Some(Err(error)) if matches!(error.downcast_ref(), Some(ClientError::BadServer { .. })) => return Err(error),
         Some(client) => survey.report.input(api::SUBJECT, API, client),

@@ -33,6 +33,8 @@ pub struct Survey {
     pub known_replicas: BTreeMap<String, BTreeSet<ReplicaId>>,
     /// The clusters that were examined through Kubernetes.
     pub seen_inside: BTreeMap<ClusterName, NodeRole>,
+    /// The clusters whose agent was asked directly.
+    pub asked: BTreeSet<ClusterName>,
     /// The least by which each clock is ahead of this machine's, in ms.
     clocks: BTreeMap<String, i64>,
 }
@@ -52,6 +54,7 @@ impl Survey {
         self.replicas.extend(other.replicas);
         self.known_replicas.extend(other.known_replicas);
         self.seen_inside.extend(other.seen_inside);
+        self.asked.extend(other.asked);
         self.clocks.extend(other.clocks);
     }
 

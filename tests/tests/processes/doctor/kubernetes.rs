@@ -14,7 +14,7 @@ use crate::TestResult;
 use crate::deploy::{Kubectl, NAMESPACE};
 use crate::environment::{TIMEOUT, TestEnvironment};
 use crate::federation::{Federation, free_port};
-use crate::planes::{programs, runtime, with_h100_nodes};
+use crate::planes::{programs, runtime};
 use crate::program::Program;
 use crate::relay::Relay;
 
@@ -27,11 +27,12 @@ pub fn faults(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     settings.api_server_flags.push(("kubelet-preferred-address-types", "InternalIP".into()));
     let binaries = programs(&[settings.tools(), vec![Tool::Kubectl]].concat())?;
     let runtime = runtime()?;
-    let mut plane = runtime.block_on(with_h100_nodes(&binaries, settings, 1))?;
+    let mut plane = runtime.block_on(ControlPlane::start(&binaries, settings))?;
     let ports = Ports { coordinator: free_port()?, agent: free_port()?, nodes: free_port()? };
     let scene = Scene { test_env, kubectl: Kubectl::of(test_env, &binaries, &plane)?, ports };
     scene.forward_ports(&plane)?;
     runtime.block_on(plane.start_again(Component::Kwok))?;
+    scene.add_node(&plane)?;
 
     let context = format!("--context {}", scene.run("config current-context")?.trim());
     let variables = vec![
@@ -78,6 +79,7 @@ pub fn faults(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     federation.coordinator_variables = an_hour_ahead;
     federation.start_coordinator(1)?;
     test_env.run(&["--server", &federation.api.places()[0], "revoke", "--cluster", "north"])?.with_code(0)?;
+    scene.add_broken_pods()?;
     scene.damage()?;
     federation.agent(0)?.says("is revoked", TIMEOUT)?;
     inside.names(&[
@@ -91,8 +93,16 @@ pub fn faults(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
         ("gpus", "offers no GPUs"),
         ("node-role", "no pod of the node role"),
         ("pods", "exceeded quota"),
+        ("pods", "can't start (ImagePullBackOff)"),
+        ("pods", "exits with code 2"),
         ("storage", "the disk of replica 1 is 8"),
     ])?;
+
+    let site = json!({"context": "gone", "namespace": NAMESPACE, "uid": "1"});
+    test_env.write("federation.json", &json!({"clusters": {"west": site}}).to_string())?;
+    let mut by_default = doctor("--no-api".to_owned());
+    by_default.variables.push(("TIDEWATER_FEDERATION", test_env.path("").into()));
+    by_default.run("")?.with_code(4)?.prints("context gone")?;
 
     let without_rights = scene.kubectl.kubeconfig_of("default", "default")?;
     let refused = doctor(format!("--kubeconfig {}", without_rights.display())).run("--request-timeout 1m")?;
@@ -163,7 +173,13 @@ impl Scene<'_> {
             });
             config += &format!("---\n{rule}\n");
         }
-        std::fs::write(file, config)?;
+        Ok(std::fs::write(file, config)?)
+    }
+
+    /// Adds a node whose kubelet has kwok's address. A restarted kwok would not take over an existing one.
+    fn add_node(&self, plane: &ControlPlane) -> anyhow::Result<()> {
+        self.kubectl.give(&["create", "-f", "-"], &[json!(FakeNodes::h100("gpu", 1).node(0))])?;
+        self.run("wait node/gpu-0 --for=condition=Ready --timeout=140s")?;
         let arguments = &plane.process(Component::Kwok).context("no kwok")?.program().arguments;
         let port = arguments.iter().find_map(|it| it.to_str()?.split_once("127.0.0.1:")?.1.parse::<u16>().ok());
         let status = json!({
@@ -231,6 +247,24 @@ impl Scene<'_> {
         let mut node = self.test_env.start_as(&[("FAKE_NVML_STATE", &state)], "node", &arguments)?;
         node.line("streams to the agent at ")?;
         Ok(node)
+    }
+
+    /// Adds pods with the status that a kubelet would write. They have no node, so kwok leaves them alone.
+    fn add_broken_pods(&self) -> anyhow::Result<()> {
+        let template = self.kubectl.get(&["-n", NAMESPACE, "deployment/agent"])?["spec"]["template"].take();
+        let states = [
+            ("no-image", "ImagePullBackOff", json!({})),
+            ("crashing", "CrashLoopBackOff", json!({"terminated": {"exitCode": 2}})),
+        ];
+        for (name, reason, last_state) in states {
+            let metadata = json!({"name": name, "namespace": NAMESPACE, "labels": template["metadata"]["labels"]});
+            let mut pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": template["spec"]});
+            pod["spec"]["schedulerName"] = json!("none");
+            self.kubectl.give(&["create", "-f", "-"], &[pod])?;
+            let container = json!({"name": "agent", "state": {"waiting": {"reason": reason}}, "lastState": last_state});
+            self.set_status(&format!("pod/{name}"), json!({"containerStatuses": [container]}))?;
+        }
+        Ok(())
     }
 
     fn damage(&self) -> anyhow::Result<()> {

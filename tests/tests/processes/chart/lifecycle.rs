@@ -35,7 +35,7 @@ pub fn adopts_kustomize_installations(test_env: &TestEnvironment) -> anyhow::Res
         std::fs::copy(plane.kubeconfig(), test_env.path("kubeconfig"))?;
         let cluster = Cluster { shell, kubectl: Kubectl::of(test_env, &binaries, &plane)? };
         clouds::api_server_accepts_all(shell, &cluster.kubectl)?;
-        shell.run("mkdir old; tar -xzf deploy/../tests/releases/0.2.0/deploy.tar.gz -C old")?;
+        shell.run("mkdir old; tar -xzf deploy/../tests/releases/0.2.0/deploy.tar.gz -C old --strip-components=1")?;
         shell.run("kubectl create job training --image=none")?;
         for folder in ["old", "deploy"] {
             cluster.install_with_kustomize(folder)?;

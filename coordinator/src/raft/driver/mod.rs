@@ -109,6 +109,8 @@ impl Driver {
             invitations: Invitations::default(),
             usable: true,
         };
+        // The last run may have ended between the copy and this change.
+        driver.vote_if_caught_up()?;
         if driver.config.voters.len() == 1 {
             // A single replica has nobody to wait for.
             driver.admit_if_all_responded()?;

@@ -222,6 +222,7 @@ const TESTS: &[(&str, Test)] = &[
 
 /// Tests that run only with `--ignored` or `tests/run --full`, before a release.
 const BEFORE_RELEASE: &[(&str, Test)] = &[
+    ("upkeep::kubernetes_procedures_work_as_documented", upkeep::installed::as_written),
     ("operators::job_failures_are_final_except_driver_loss", operators::decide_ends),
     ("manifests::missing_object_moves_job_to_next_cluster", manifests::missing_objects),
     ("issuers::external_issuers_authenticate_users_and_service_accounts", issuers::of_others),

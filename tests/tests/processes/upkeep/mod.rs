@@ -1,6 +1,7 @@
 //! Follows `docs/tasks/replicas.md` and `replace-ca.md` while a job runs, one waits, and one has ended.
 
 pub mod ca;
+pub mod installed;
 pub mod replicas;
 
 use anyhow::ensure;

@@ -129,7 +129,7 @@ fn remaining(name: &NodePath, condition: &NodeCondition) -> String {
         NodeConditionKind::Quarantined => {
             format!("{name} is still quarantined: run `tidewater nodes unquarantine {name}`")
         }
-        kind => format!("{name} is still {kind}: {}", nodes::reason(condition)),
+        kind => format!("{name} is still {kind}: {}", condition.reason),
     }
 }
 

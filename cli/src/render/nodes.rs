@@ -19,15 +19,10 @@ pub fn list(nodes: &[FleetNode], out: &Out) -> String {
         let mut cells = vec![cell(name), state(node), known(node.sku.as_ref()), cell(node.gpus), cell(node.running)];
         cells.extend(out.wide().then(|| known(node.zone.as_ref())));
         cells.push(known(joined(node, ",", |condition| age::since(Some(&condition.since)).unwrap_or_default())));
-        cells.push(known(joined(node, "; ", reason)));
+        cells.push(known(joined(node, "; ", |condition| condition.reason.clone())));
         table.row(cells);
     }
     table.text(out)
-}
-
-/// Returns the reason for a condition. Parts of it are from the node, and must not control the terminal.
-pub fn reason(condition: &NodeCondition) -> String {
-    condition.reason.replace(char::is_control, " ")
 }
 
 fn joined(node: &FleetNode, separator: &str, text: impl Fn(&NodeCondition) -> String) -> Option<String> {

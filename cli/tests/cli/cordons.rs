@@ -161,7 +161,7 @@ fn node_commands_show_progress_and_remaining_conditions() {
 fn node_list_sends_filters_and_shows_reasons() {
     let fake = Fake::start(|_| ok(list(7, &[node(1)])));
     let ran = run(&fake.url, &["nodes", "--unhealthy", "--cordoned", "--cluster", "eu-1"]);
-    for text in ["eu-1/gpu-7", "Unhealthy,Unschedulable", "not ready; by kubectl"] {
+    for text in ["eu-1/gpu-7", "Unhealthy,Unschedulable", r"not\x1bready; by kubectl"] {
         assert!(ran.stdout.contains(text), "{ran:?}");
     }
     assert!(asked(&fake, "GET")[0].0.contains("unhealthy=true&cordoned=true&cluster=eu-1"));

@@ -94,7 +94,7 @@ pub fn node_drained(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     let cli = |arguments: &[&str]| test_env.run(&[&["--server", &servers], arguments].concat());
     let mut gang = ledger.workload("gang", 2, 100_000);
     gang["spec"]["placement"] = json!({"regions": {"require": ["eu"]}, "spread": "nodes"});
-    gang["spec"]["retry"] = json!({"limit": 0});
+    gang["spec"]["retries"] = json!({"limit": 0});
     federation.api.submit(&gang)?;
     wait_for("its members", TIMEOUT, || Ok((ledger.count("start", "gang") == 2).then_some(())))?;
 

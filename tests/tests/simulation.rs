@@ -56,7 +56,14 @@ fn faults_break_no_invariant() {
 #[test]
 fn node_drains_and_new_prices_break_no_invariant() {
     let seeds = FIRST_SEED_WITH_NODES..FIRST_SEED_WITH_NODES + 30;
-    check(&sweep(&Sweep { stop_early: true, ..Sweep::new(seeds, jobs()) }, |_| {}));
+    let drained = Mutex::new(0);
+    let total = sweep(&Sweep { stop_early: true, ..Sweep::new(seeds, jobs()) }, |report| {
+        *drained.lock().unwrap() += report.drained_from_nodes;
+    });
+    check(&total);
+    let drained = drained.into_inner().unwrap();
+    println!("drains of nodes ended {drained} attempts");
+    assert!(drained > 0);
 }
 
 #[test]

@@ -77,6 +77,8 @@ pub struct Report {
     pub situations: BTreeSet<u32>,
     /// How often the scheduling promises were put to the test, if the fleet was busy.
     pub coverage: Coverage,
+    /// The number of attempts that drains of nodes ended, among the workloads that remain.
+    pub drained_from_nodes: usize,
     /// The violated invariant, if there is one.
     pub violation: Option<Violation>,
     /// If an invariant is violated, all faults of the seed by number, with their times in µs.
@@ -99,6 +101,7 @@ pub fn run(seed: u64, trace: bool, variation: &Variation) -> Report {
         events: world.events,
         situations: std::mem::take(&mut world.judge.situations),
         coverage: world.judge.coverage(),
+        drained_from_nodes: world.drained_from_nodes(),
         violation: world.judge.violation.take(),
         planned: vec![],
     };

@@ -98,6 +98,13 @@ impl Simulation {
         self.users_edit(replica);
     }
 
+    /// Counts the attempts that drains of nodes have ended.
+    pub(super) fn drained_from_nodes(&self) -> usize {
+        let Some(core) = self.replicas.iter().find_map(|replica| replica.core.as_ref()) else { return 0 };
+        let attempts = core.state().workloads().flat_map(|workload| &workload.attempts);
+        attempts.filter_map(|attempt| attempt.stopping.as_ref()?.drained_node.as_ref()).count()
+    }
+
     /// Uncordons nodes, cordons or drains another, and changes the price of its GPUs.
     fn operator_maintains_nodes(&mut self, replica: usize) {
         let Some(core) = self.replicas[replica].core.as_ref() else { return };

@@ -127,7 +127,7 @@ async fn queue_is_counted_by_reason() {
     fleet.submit(3, gpus(3, "H100"), json!({"pool": "owner"}));
     fleet.submit(4, gpus(2, "H100"), json!({"pool": "capped"}));
     fleet.submit(5, gpus(1, "L4"), json!({}));
-    fleet.submit(6, gpus(1, "H100"), json!({"dependsOn": ["w-2"]}));
+    fleet.submit(6, gpus(1, "H100"), json!({"dependsOn": [{"workload": "w-2"}]}));
     fleet.submit(7, gpus(1, "H100"), json!({"preemptible": false}));
     let (_core, api) = fleet.serve().await;
     let text = api.get("/metrics").await.body;

@@ -161,8 +161,10 @@ impl Scene<'_> {
     fn forward_ports(&self, plane: &ControlPlane) -> anyhow::Result<()> {
         let folder = plane.folder().display();
         let file = plane.folder().join("kwok.yaml");
-        let options =
-            format!("options:\n  tlsCertFile: {folder}/server.crt\n  tlsPrivateKeyFile: {folder}/server.key\n");
+        let options = format!(
+            "options:\n  enableDebuggingHandlers: true\n  tlsCertFile: {folder}/server.crt\n  \
+             tlsPrivateKeyFile: {folder}/server.key\n"
+        );
         let mut config = std::fs::read_to_string(&file)?.replacen("options:\n", &options, 1);
         let coordinator = json!({"matchNames": ["coordinator-1"]});
         for (name, selector, port) in [("a", coordinator, self.ports.coordinator), ("b", json!({}), self.ports.agent)] {

@@ -12,12 +12,18 @@ metadata:
   annotations:
     {{- include "tidewater.keep" . | nindent 4 }}
 spec:
+  # With all defaults spelled out. Otherwise a new release that takes up this policy and its binding
+  # would seem to change them, and conflict with their earlier field manager.
   matchConstraints:
+    matchPolicy: Equivalent
+    namespaceSelector: {}
+    objectSelector: {}
     resourceRules:
       - apiGroups: ["", apps, batch]
         apiVersions: [v1]
         operations: [CREATE, UPDATE]
         resources: [cronjobs, daemonsets, deployments, jobs, pods, replicasets, replicationcontrollers, statefulsets]
+        scope: "*"
   matchConditions:
     - name: is-an-account-of-the-namespace
       expression: request.userInfo.username.startsWith('system:serviceaccount:' + request.namespace + ':')
@@ -74,6 +80,8 @@ spec:
   policyName: tidewater-job-accounts
   validationActions: [Deny]
   matchResources:
+    matchPolicy: Equivalent
+    objectSelector: {}
     namespaceSelector:
       matchExpressions:
         - {key: tidewater.dev/pods, operator: NotIn, values: [privileged]}

@@ -21,12 +21,18 @@ metadata:
   annotations:
     {{- include "tidewater.keep" . | nindent 4 }}
 spec:
+  # With all defaults spelled out. Otherwise a new release that takes up this policy and its binding
+  # would seem to change them, and conflict with their earlier field manager.
   matchConstraints:
+    matchPolicy: Equivalent
+    namespaceSelector: {}
+    objectSelector: {}
     resourceRules:
       - apiGroups: [""]
         apiVersions: [v1]
         operations: [CREATE]
         resources: [pods]
+        scope: "*"
   matchConditions:
     - name: belongs-to-a-job
       expression: >-
@@ -125,6 +131,8 @@ spec:
   policyName: tidewater-pods
   validationActions: [Deny]
   matchResources:
+    matchPolicy: Equivalent
+    objectSelector: {}
     namespaceSelector:
       matchExpressions:
         - {key: tidewater.dev/pods, operator: NotIn, values: [privileged]}

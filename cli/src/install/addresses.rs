@@ -20,7 +20,7 @@ const CONTROLLER_LIMIT: Duration = Duration::from_secs(90);
 /// Refuses a list that does not have one address for each replica. An empty one is fine.
 pub fn check(addresses: &[String], replicas: usize) -> anyhow::Result<()> {
     if !addresses.is_empty() && addresses.len() != replicas {
-        refuse!("{} addresses for {replicas} coordinators: give --address once for each, in order", addresses.len());
+        refuse!("give --address once for each coordinator, in order: expected {replicas}, but have {addresses:?}");
     }
     if let Some(twice) = addresses.iter().find(|one| addresses.iter().filter(|other| one == other).count() > 1) {
         refuse!("--address {twice} is given twice: each coordinator needs an address or a port of its own");

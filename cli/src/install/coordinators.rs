@@ -66,6 +66,13 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
     let mut session = Session::open(&args.selection, DefaultCluster::OfCoordinators, global, out).await?;
     keys::check_federation(&session.directory, &session.target)?;
     check_only_set(&session, &args)?;
+    if args.replace_lost
+        && let Some(home) = session.record.coordinators.as_ref().filter(|_| !session.is_home())
+        && let Ok(client) = session.client(global)
+        && client.releases().await.is_ok()
+    {
+        refuse!("the coordinators in {home} are not lost: to move them, make a backup and uninstall them first");
+    }
     let mut plan = plan(&session, &args).await?;
     if args.selection.dry_run {
         return out.print(&plan.manifest);
@@ -258,7 +265,11 @@ async fn write_secrets(session: &mut Session<'_>, plan: &mut Plan, url: Option<&
 async fn report(session: &Session<'_>, addresses: &[String], global: &Global) -> anyhow::Result<()> {
     let client = session.client(global)?;
     let directory = &session.directory;
-    let at = if addresses.is_empty() { "for this cluster only".into() } else { format!("at {}", addresses.join(", ")) };
+    let at = if addresses.is_empty() {
+        "but other clusters need --address to join".into()
+    } else {
+        format!("at {}", addresses.join(", "))
+    };
     let mut lines = vec![
         format!("The coordinators are ready, {at}."),
         format!("The root keys are only in {directory}: keep a private copy of it."),

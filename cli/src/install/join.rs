@@ -68,6 +68,13 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
     let mut session = Session::open(&args.selection, DefaultCluster::Current, global, out).await?;
     keys::check_federation(&session.directory, &session.target)?;
     session.require_coordinators()?;
+    if !session.is_home() && session.target.object("StatefulSet", "coordinator").is_some() {
+        refuse!(
+            "{} has a second set of this federation's coordinators, which could run jobs twice: if they are the ones \
+             that were replaced, remove them with `tidewater uninstall --force`",
+            session.target.site
+        );
+    }
     let given = given(&session, &args).await?;
     let name = membership::name(&session, args.name.clone().or_else(|| given.text("agent.cluster").parse().ok()))?;
     let identity = Identity::Cluster(name.clone());

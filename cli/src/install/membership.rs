@@ -59,7 +59,8 @@ pub async fn status(client: &Client, name: &ClusterName) -> Result<Option<Cluste
 /// Refuses a revoked key. A new certificate would make it valid again, and a routine run must not hand a new key to
 /// a cluster that was locked out.
 pub async fn check_not_revoked(session: &Session<'_>, client: &Client, identity: &Identity) -> anyhow::Result<()> {
-    let issued = keys::holder(&keys::read(&session.directory, identity)?).map(|holder| holder.issued);
+    let own = keys::holder(&keys::read(&session.directory, identity)?);
+    let issued = own.or_else(|| keys::holder(&session.target.secret(AGENT_SECRET)?)).map(|holder| holder.issued);
     for revocation in client.revocations().await?.revocations {
         let revoked = UnixMs::from(humantime::parse_rfc3339(&revocation.revoked_at)?);
         if revocation.identity == identity.to_string() && issued.is_none_or(|issued| issued <= revoked) {

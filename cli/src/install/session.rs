@@ -18,8 +18,10 @@ use crate::args::Global;
 use crate::federation::{self, Directory, Member, Record};
 use crate::kubectl::KubeArgs;
 use crate::render::Out;
-use crate::server::{PATIENCE_TO_CHANGE, connect_with};
+use crate::server::connect_with;
 
+/// How long requests to the coordinators are retried. They may just have restarted.
+const PATIENCE: Duration = Duration::from_secs(60);
 /// Values that keep their defaults, because these commands create the objects that they name.
 const FIXED: [&str; 6] = [
     "createNamespace",
@@ -102,7 +104,7 @@ impl<'a> Session<'a> {
     pub fn client(&self, global: &Global) -> anyhow::Result<Client> {
         let config = Config { ca_file: global.ca_file.clone(), ..Config::default() };
         let context = federation::admin_context(&self.directory, &config, federation::TUNNEL_LIMIT)?;
-        connect_with(context.context("no coordinators are installed")?, global, PATIENCE_TO_CHANGE)
+        connect_with(context.context("no coordinators are installed")?, global, PATIENCE)
     }
 
     /// Refuses to go on unless this version has installed the coordinators.

@@ -121,6 +121,7 @@ fn refuses_mistakes(admin: &Workstation<'_>) -> anyhow::Result<()> {
         ("join --context west --namespace second", "already has Tidewater in the namespace"),
         ("install --context west", "a second set could run jobs twice"),
         ("install --context west --dir copy", "a second set could run jobs twice"),
+        ("install --context west --replace-lost", "are not lost"),
         ("install --replicas 1", "three coordinators can't become one"),
         ("uninstall --context west", "jobs are running"),
         ("uninstall --context east --delete-data", "uninstall west first"),

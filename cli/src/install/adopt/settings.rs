@@ -107,7 +107,9 @@ fn image(live: &Value, earlier: &Value) -> anyhow::Result<Value> {
     if image.tag == "0.1.0" {
         refuse!("0.1.0 can't be upgraded while it runs: first follow docs/reference/upgrade-notes.md with kustomize");
     }
-    Ok(if earlier.is_null() { json!({"image": {"repository": image.repository}}) } else { json!({}) })
+    // The default was nobody's choice, so such a member follows the coordinators to their registry.
+    let is_kept = earlier.is_null() && image.repository != "localhost/tidewater";
+    Ok(if is_kept { json!({"image": {"repository": image.repository}}) } else { json!({}) })
 }
 
 /// Returns values for the settings of unmanaged pods that come from neither 0.2.0 nor the chart.

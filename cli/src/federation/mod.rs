@@ -25,5 +25,5 @@ pub fn admin_context(directory: &Directory, config: &Config, limit: Duration) ->
         ApiRoute::PlainTunnel => ("http", Context::default()),
     };
     let port = tunnel::open(site, limit).with_context(|| format!("can't reach the coordinators in {site}"))?;
-    Ok(Some(Context { server: format!("{scheme}://127.0.0.1:{port}"), ..context }))
+    Ok(Some(Context { server: format!("{scheme}://127.0.0.1:{port}"), proxy_url: None, ..context }))
 }

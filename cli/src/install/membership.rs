@@ -14,6 +14,7 @@ use super::{keys, rollout};
 
 /// How long an agent may take to connect before its log is shown. It first waits out a Lease.
 const USUAL_START: Duration = Duration::from_secs(45);
+const FIRST_NODES: Duration = Duration::from_secs(10);
 
 /// Returns the cluster's name: the one that it has, or else the wanted one, or else that of its context.
 pub fn name(session: &Session<'_>, wanted: Option<ClusterName>) -> anyhow::Result<ClusterName> {
@@ -83,6 +84,7 @@ pub async fn wait(
     session.out.note("Waiting for the agent to connect");
     let log = async || rollout::log(&session.target.kubectl, &rollout::selector("agent"), "agent").await;
     let began = Instant::now();
+    let mut connected = None;
     let mut has_warned = false;
     loop {
         let waited = began.elapsed();
@@ -91,9 +93,11 @@ pub async fn wait(
             && !matches!(status.phase.as_str(), "Lost" | "Stale")
             && status.age_ms.is_some_and(|age| Duration::from_millis(age) < waited)
         {
-            return Ok(status);
-        }
-        if waited >= limit {
+            // An agent may connect before it has listed its nodes.
+            if status.nodes > 0 || connected.get_or_insert_with(Instant::now).elapsed() >= FIRST_NODES {
+                return Ok(status);
+            }
+        } else if waited >= limit {
             bail!(
                 "the agent of {name} runs, but has not connected within {} s (--wait). Its log says:\n{}\nIt needs UDP \
                  to every coordinator, and keeps trying. `tidewater doctor` checks the usual causes",
@@ -102,7 +106,7 @@ pub async fn wait(
             );
         }
         // The name of a new load balancer may take minutes to work, so this is no reason to give up.
-        if waited >= USUAL_START && !std::mem::replace(&mut has_warned, true) {
+        if connected.is_none() && waited >= USUAL_START && !std::mem::replace(&mut has_warned, true) {
             session.out.warn(&format!("the agent has not connected yet. Its log says:\n{}", log().await));
         }
         tokio::time::sleep(Duration::from_millis(500)).await;

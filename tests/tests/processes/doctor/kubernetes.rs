@@ -205,7 +205,11 @@ impl Scene<'_> {
         federation.kubeconfigs = vec![self.kubectl.kubeconfig_of(NAMESPACE, "agent")?];
         federation.listen_nodes = Some(self.ports.nodes);
         federation.coordinator_arguments = vec![format!("--probes=127.0.0.1:{}", self.ports.coordinator)];
-        // Nothing restarts an agent here that loses its Lease on an overloaded machine.
+        // Nothing restarts an agent here that loses its Lease on an overloaded machine, so the Lease is long. An agent
+        // that had to create it would wait for as long.
+        let lease =
+            json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"name": "agent-north"}});
+        self.kubectl.give(&["-n", NAMESPACE, "create", "-f", "-"], &[lease])?;
         let line = format!(
             "--probes=127.0.0.1:{} --node-account=tidewater-nodes/node --lease-duration=3m --lease-renew-deadline=2m",
             self.ports.agent

@@ -88,9 +88,8 @@ impl Simulation {
                 self.begin(ClientAction::Forget(word), None);
             }
         }
-        let is_free = !self.clients.operations.values().any(Operation::is_of_a_cordon);
         self.operator_cordons(replica);
-        if is_free && self.seed >= FIRST_SEED_WITH_NODES && self.seed.is_multiple_of(2) {
+        if self.seed >= FIRST_SEED_WITH_NODES && self.seed.is_multiple_of(2) {
             self.operator_maintains_nodes(replica);
         }
         self.operator_upgrades(replica);
@@ -105,7 +104,7 @@ impl Simulation {
         attempts.filter_map(|attempt| attempt.stopping.as_ref()?.drained_node.as_ref()).count()
     }
 
-    /// Uncordons nodes, cordons or drains another, and changes the price of its GPUs.
+    /// Uncordons nodes, cordons or drains others, and changes a price.
     fn operator_maintains_nodes(&mut self, replica: usize) {
         let Some(core) = self.replicas[replica].core.as_ref() else { return };
         let random = &mut self.dice.operator;
@@ -123,8 +122,11 @@ impl Simulation {
             let agent = random.index(self.agents.len());
             let config = &self.agents[agent].config;
             let node = &config.nodes[random.index(config.nodes.len())];
-            let cluster = config.cluster.name.clone();
-            actions.push(ClientAction::Cordon { cluster, node: Some(node.name.clone()), to: closure(random) });
+            // Few nodes are in use at a time, and draining the others would show little.
+            for attempt in core.state().workloads().filter_map(|workload| workload.live_attempt()).take(3) {
+                let node = attempt.nodes().last().cloned();
+                actions.push(ClientAction::Cordon { cluster: attempt.cluster.clone(), node, to: closure(random) });
+            }
             let price = node.sku.clone().map(|sku| Price { sku, milli_per_gpu_hour: 1_000 * random.between(1, 3) });
             self.agent_takes(agent, Input::Prices(Vec::from_iter(price)));
         }

@@ -38,8 +38,7 @@ pub async fn losses(target: &Target, rendered: &[Value]) -> anyhow::Result<Vec<S
     let existing = existing(target, rendered).await?;
     let (live, replacements) = replacements(target, &existing, rendered)?;
     // The API server adds its defaults, and rejects changes of immutable fields before anything is touched.
-    let results = target
-        .send(&["replace", "--dry-run=server"], &replacements)
+    let results = replace(target, "--dry-run=server", &replacements)
         .await
         .context("the existing objects can't be adopted with these values")?;
     anyhow::ensure!(results.len() == live.len(), "kubectl returned {} of {} objects", results.len(), live.len());
@@ -65,7 +64,18 @@ pub async fn losses(target: &Target, rendered: &[Value]) -> anyhow::Result<Vec<S
 /// instead, and leave fields behind that no value controls.
 pub async fn take_over(target: &Target, rendered: &[Value]) -> anyhow::Result<()> {
     let existing = existing(target, rendered).await?;
-    target.send(&["replace"], &replacements(target, &existing, rendered)?.1).await.map(drop)
+    replace(target, "--dry-run=none", &replacements(target, &existing, rendered)?.1).await.map(drop)
+}
+
+/// Replaces objects, again if a controller has updated one between kubectl's read and its write.
+async fn replace(target: &Target, mode: &str, objects: &[Value]) -> anyhow::Result<Vec<Value>> {
+    let mut retries = 0..5;
+    loop {
+        match target.send(&["replace", mode], objects).await {
+            Err(error) if error.to_string().contains("(Conflict)") && retries.next().is_some() => {}
+            result => return result,
+        }
+    }
 }
 
 async fn existing(target: &Target, rendered: &[Value]) -> anyhow::Result<Vec<Value>> {

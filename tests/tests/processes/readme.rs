@@ -128,7 +128,13 @@ fn refuses_mistakes(admin: &Workstation<'_>) -> anyhow::Result<()> {
     ] {
         admin.fails(&format!("tidewater {command}"), reason)?;
     }
-    Ok(())
+    admin.run("echo '# outdated' >> copy/access/coordinator/access.yaml")?;
+    admin.fails("tidewater install --context east --dir copy", "coordinator-access has changes")?;
+    admin.run("cp copy/ca/ca.key copy/access/coordinator/")?;
+    admin.fails("tidewater install --context east --dir copy", "contains the root key")?;
+    // A command that is meant for `tidewater dev` must not fall back to the federation.
+    admin.run("mkdir -p data/tidewater/dev; echo '[]' > data/tidewater/dev/kubeconfig")?;
+    admin.fails("XDG_DATA_HOME=$PWD/data tidewater get", "dev/kubeconfig")
 }
 
 /// Moves to another image, which members inherit.
@@ -186,6 +192,7 @@ fn restores(admin: &Workstation<'_>) -> anyhow::Result<()> {
 fn uninstalls(admin: &Workstation<'_>) -> anyhow::Result<()> {
     admin.run(&commands("uninstall.md", "## One cluster")?)?;
     admin.fails("tidewater join --context west --name east", "another Kubernetes cluster has joined as east")?;
+    admin.fails("tidewater revoke --cluster west; tidewater join --context west", "key was revoked")?;
     admin.run("kubectl config set-context arn:aws:eks:x:1:cluster/west --cluster west --user west")?;
     admin.fails("tidewater join --context arn:aws:eks:x:1:cluster/west", "choose one with --name")?;
     admin.run(&commands("uninstall.md", "## The coordinators")?)?;

@@ -151,7 +151,10 @@ impl Helm {
 
 /// Parses a manifest.
 pub fn parse(manifest: &str) -> anyhow::Result<Vec<Value>> {
-    let documents: Vec<Value> = serde_saphyr::from_multiple(manifest).context("can't parse Helm's output")?;
+    // Kubernetes reads YAML 1.1, in which a file mode such as 0440 is octal.
+    let options = serde_saphyr::options! { legacy_octal_numbers: true };
+    let documents: Vec<Value> =
+        serde_saphyr::from_multiple_with_options(manifest, options).context("can't parse Helm's output")?;
     Ok(documents.into_iter().filter(Value::is_object).collect())
 }
 

@@ -81,6 +81,8 @@ fn moves(admin: &Workstation<'_>, image: &str, program: &Path) -> anyhow::Result
     let lasting = "kubectl -n tidewater get services,persistentvolumeclaims,secrets -l '!owner' \
                    -o 'jsonpath={range .items[*]}{.metadata.uid}{.spec.ports[*].nodePort}{.data}{end}'";
     let before = admin.output(lasting)?;
+    let templates = || admin.output("kubectl -n tidewater get controllerrevisions,replicasets -o name");
+    let templates_before = templates()?.lines().count();
     refuses_to_drop_a_setting(admin)?;
 
     let in_clusters = |script: String| {
@@ -91,6 +93,7 @@ fn moves(admin: &Workstation<'_>, image: &str, program: &Path) -> anyhow::Result
     admin.run(&format!("{adopt}\n{repeat}\ntidewater upgrade finish"))?;
     admin.check_image(&current_image())?;
     ensure!(admin.output(lasting)? == before, "an address, a disk or a key has changed");
+    ensure!(templates()?.lines().count() == templates_before + 2, "a role was restarted twice:\n{}", templates()?);
     let settings = admin.output("kubectl get deployments,daemonsets,configmaps --all-namespaces -o yaml")?;
     for kept in ["--pull-timeout=3h", "memory: 900Mi", "H100 = 2.5", "name: NVIDIA_VISIBLE_DEVICES"] {
         ensure!(settings.contains(kept), "{kept:?} is gone");

@@ -96,6 +96,9 @@ pub fn rotate(dir: &Path, holders: Holders, step: Step) -> anyhow::Result<()> {
 fn plan(dir: &Path, holders: Holders, step: Step) -> anyhow::Result<Vec<Change>> {
     let refuse = |why: &str| Err(Failure::input(format!("{}: {why}", dir.display())).into());
     let Some(trusted) = read(dir, TRUSTED)? else { return refuse("it has no ca.pem: name the directory of the CA") };
+    if ["cert.pem", "tls.crt"].iter().any(|name| dir.join(name).exists()) {
+        return refuse("this is the directory of a certificate: name that of its CA, usually the parent");
+    }
     match (holders, dir.join("coordinator").exists()) {
         (Holders::Machines, true) => return refuse("this is the users' CA: use `tidewater access init --rotate`"),
         (Holders::Users, false) => return refuse("this is not the users' CA: use `tidewater identity --rotate`"),
@@ -118,7 +121,9 @@ fn plan(dir: &Path, holders: Holders, step: Step) -> anyhow::Result<Vec<Change>>
         (Step::Trust, None) if !dir.join(KEY).exists() => refuse("it has no ca.key: if that is lost, use --rotate now"),
         (Step::Trust, None) => Ok(begin()?.1),
         (Step::Trust, Some(next)) if has_next_key => Ok(vec![Change::Write(TRUSTED, joined(&trusted, &next))]),
-        (Step::Trust, Some(_)) => refuse("the certificates are already reissued: continue with --rotate finish"),
+        (Step::Trust, Some(_)) => {
+            refuse("this step is over: repeat --rotate reissue, deploy it everywhere, and only then --rotate finish")
+        }
         (Step::Reissue, Some(next)) if trusted.contains(&next) => {
             Ok(has_next_key.then_some(Change::UseNextKey).into_iter().collect())
         }

@@ -90,13 +90,14 @@ fn partly_reissued_identity_is_completed() {
 fn wrong_step_names_the_right_one() {
     let ca = Authority::new();
     let refusal = |holders, step| rotate(ca.dir.path(), holders, step).unwrap_err().to_string();
+    assert!(rotate(&ca.replica, Holders::Machines, Step::Now).unwrap_err().to_string().contains("the parent"));
     assert!(refusal(Holders::Users, Step::Now).contains("tidewater identity"));
     assert!(refusal(Holders::Machines, Step::Reissue).contains("--rotate trust"));
     assert!(refusal(Holders::Machines, Step::Finish).contains("--rotate trust"));
     ca.take(Step::Trust);
     assert!(refusal(Holders::Machines, Step::Finish).contains("--rotate reissue"));
     ca.take(Step::Reissue);
-    assert!(refusal(Holders::Machines, Step::Trust).contains("--rotate finish"));
+    assert!(refusal(Holders::Machines, Step::Trust).contains("repeat --rotate reissue"));
     ca.take(Step::Finish);
     let old = ca.files();
     fs::remove_file(ca.dir.path().join(KEY)).unwrap();

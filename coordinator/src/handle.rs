@@ -53,6 +53,9 @@ pub struct ReplicaStatus {
     /// True if it awaits them because it was the only replica until now.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_inviting: bool,
+    /// True while it copies the data that its new or old disk lacks.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_copying: bool,
     /// The last entry in the latest snapshot.
     pub snapshot: LogIndex,
     /// True if another snapshot is being made.

@@ -354,6 +354,7 @@ impl Replica {
                 voters,
                 awaits: driver.awaits(),
                 is_inviting: driver.is_inviting(),
+                is_copying: driver.is_copying(),
                 snapshot: last_snapshot,
                 snapshot_pending: false,
                 clock_ahead_ms: 0,
@@ -462,6 +463,7 @@ impl Replica {
         self.plan_if_due(now);
         self.snapshot_if_due();
         self.status.snapshot = LogIndex(self.driver.store().snapshot_index());
+        self.status.is_copying = self.driver.is_copying();
         self.status.snapshot_pending = self.encoding.is_some() || self.driver.is_writing_snapshot();
         let changed = (!self.changes.is_empty()).then(|| Output::Changed(self.changes.drain(..).collect()));
         Ok(changed.into_iter().chain(self.outputs.drain(..)).collect())

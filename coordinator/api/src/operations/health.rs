@@ -58,12 +58,18 @@ fn conditions(status: Option<&ReplicaStatus>) -> Vec<(bool, String)> {
         let id = status.id;
         let text = if status.is_inviting {
             format!(
-                "peers: replica {id} was the only one, and waits for {awaits} to start without data. If they have data, \
-                 see docs/tasks/replicas.md"
+                "peers: this data is from when replica {id} was the only one, and it waits for {awaits} to join as new \
+                 replicas. If they have joined before, keep their data: this disk is outdated (docs/tasks/replicas.md)"
             )
         } else {
             format!("disk: it is new or older than it was, and replica {id} joins once it has heard from {awaits}")
         };
+        return vec![(false, text)];
+    }
+    // Its commit index only covers what it has copied so far, so it would seem up to date.
+    if status.is_copying {
+        let text =
+            format!("disk: replica {} is still copying the others' data, at entry {}", status.id, status.applied);
         return vec![(false, text)];
     }
     vec![
@@ -113,6 +119,7 @@ mod tests {
             voters: vec![ReplicaId(1)],
             awaits: vec![],
             is_inviting: false,
+            is_copying: false,
             snapshot: LogIndex(0),
             snapshot_pending: false,
             clock_ahead_ms: 0,
@@ -141,6 +148,12 @@ mod tests {
         let ahead = |clock_ahead_ms| wrong_date(&ReplicaStatus { clock_ahead_ms, ..status(None, 1, 1) });
         assert!(ahead(-60_000).unwrap().contains("60 s behind") && ahead(60_000).unwrap().contains("60 s ahead of"));
         assert_eq!(ahead(5_000), None);
+    }
+
+    #[test]
+    fn copying_replica_is_not_ready() {
+        let status = ReplicaStatus { is_copying: true, leader: Some(ReplicaId(2)), ..status(None, 122, 122) };
+        assert!(conditions(Some(&status)).iter().any(|(holds, _)| !holds));
     }
 
     #[test]

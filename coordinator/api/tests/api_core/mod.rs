@@ -267,6 +267,7 @@ fn status(state: &State, switches: &Switches) -> ReplicaStatus {
         voters: vec![ReplicaId(1), ReplicaId(2), ReplicaId(3)],
         awaits: vec![],
         is_inviting: false,
+        is_copying: false,
         snapshot: LogIndex(0),
         snapshot_pending: false,
         clock_ahead_ms: 0,

@@ -178,6 +178,7 @@ fn core(mut state: State, now: Arc<Mutex<UnixMs>>) -> Handle {
                 voters: vec![ReplicaId(1)],
                 awaits: vec![],
                 is_inviting: false,
+                is_copying: false,
                 snapshot: LogIndex(0),
                 snapshot_pending: false,
                 clock_ahead_ms: 0,

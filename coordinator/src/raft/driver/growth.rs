@@ -44,7 +44,7 @@ pub(super) fn initial_voters(config: &DriverConfig, store: &Store) -> Result<Con
     if *stored == ConfState::default() || *stored == configured || (was_single && is_unused(store)) {
         Ok(configured)
     } else if was_single {
-        tracing::warn!("this replica was the only one: it waits until its peers run with empty data directories");
+        tracing::warn!("this data is from a single replica, which waits for two new peers: see /readyz");
         Ok(stored.clone())
     } else {
         Err(OpenError::Voters { stored: stored.voters.clone(), configured: configured.voters })
@@ -87,15 +87,6 @@ impl Driver {
         }
         tracing::info!("the peers are voters now, and copy this replica's data");
         Ok(())
-    }
-
-    /// Counts the time since an added replica last heard of a leader. Raft refuses all votes until that is
-    /// an election timeout, so a founder that crashed during the copy could not be elected again.
-    pub(super) fn tick_without_campaign(&mut self) {
-        if matches!(self.store().origin(), Some(ReplicaOrigin::Added(_))) {
-            let elapsed = &mut self.node.raft.election_elapsed;
-            *elapsed = (*elapsed + 1).min(self.config.election_ticks);
-        }
     }
 
     /// Returns whether this replica was added when the log ended at `end`, and a candidate has that log.

@@ -192,7 +192,7 @@ impl Driver {
         if self.may_vote() {
             self.set_election_timeout();
             self.node.tick();
-        } else {
+        } else if self.is_copying() {
             self.tick_without_campaign();
         }
     }

@@ -153,6 +153,22 @@ impl Driver {
         }
     }
 
+    /// Returns true if this replica takes entries, but does not have enough of them to be a voter.
+    pub fn is_copying(&self) -> bool {
+        matches!(self.store().voter_status(), VoterStatus::Behind(_))
+    }
+
+    /// Forgets a silent leader, which Raft only does by campaigning. Otherwise this replica would report
+    /// it forever, and refuse to elect a founder again that crashed during the copy.
+    pub(super) fn tick_without_campaign(&mut self) {
+        let raft = &mut self.node.raft;
+        if raft.election_elapsed < self.config.election_ticks {
+            raft.election_elapsed += 1;
+        } else {
+            raft.leader_id = ::raft::INVALID_ID;
+        }
+    }
+
     /// Lets the replica vote again once its log is long enough.
     pub(super) fn vote_if_caught_up(&mut self) -> Result<(), PersistError> {
         match self.store().voter_status() {

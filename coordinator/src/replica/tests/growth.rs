@@ -154,6 +154,7 @@ fn growth_survives_a_crash_at_every_write() {
             }
             machines.pass(50);
             assert!(machines.leader().is_none_or(|leader| leader.state.workloads.len() == WORKLOADS));
+            assert!(machines.up.values().all(|replica| replica.status.leader != Some(ReplicaId(victim))));
             machines.crash(victim, fate);
             machines.start(if write % 2 == 0 { &ALL } else { std::slice::from_ref(&victim) });
             machines.assert_grown(WORKLOADS);
@@ -166,7 +167,7 @@ fn added_replicas_cannot_outvote_the_founder() {
     let mut machines = Machines::single();
     machines.start(&ALL);
     machines.pass(10);
-    assert!([2, 3].iter().all(|id| matches!(machines.up[id].driver.store().voter_status(), VoterStatus::Behind(_))));
+    assert!([2, 3].iter().all(|id| machines.up[id].status.is_copying));
     machines.crash(1, Fate::Kept);
     machines.pass(200);
     assert!(machines.leader().is_none());

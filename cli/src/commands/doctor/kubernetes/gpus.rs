@@ -77,7 +77,8 @@ async fn check_unoffered(cluster: &Cluster, nodes: &[&Node], apis: &[String], re
         None => Ok(Vec::new()),
     };
     let Some(slices) = report.input(&cluster.subject, "device plugins", slices) else { return };
-    let with_slices: BTreeSet<_> = slices.iter().map(|slice| &slice.spec.node_name).collect();
+    let of_gpus = slices.iter().filter(|slice| slice.spec.driver == "gpu.nvidia.com");
+    let with_slices: BTreeSet<_> = of_gpus.map(|slice| &slice.spec.node_name).collect();
     for node in nodes.iter().filter(|node| !with_slices.contains(&node.metadata.name)) {
         let finding = Check::Gpus.warning(
             "the node has the labels of a GPU node, but offers no GPUs",

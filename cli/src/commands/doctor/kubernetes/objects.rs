@@ -38,7 +38,7 @@ partial! {
     Node { metadata: Metadata, status: NodeStatus }
     NodeStatus { capacity: Labels, conditions: Vec<Condition> }
     ResourceSlice { spec: SliceSpec }
-    SliceSpec { node_name: String }
+    SliceSpec { driver: String, node_name: String }
 
     Pod { metadata: Metadata, spec: PodSpec, status: PodStatus }
     PodSpec { node_name: String, service_account_name: Option<String>, containers: Vec<Container> }

@@ -45,14 +45,24 @@ pub async fn check(cluster: &Cluster, installed: &Installation) -> Report {
     if installed.controllers.is_empty() {
         let rights = CREATED_BY_INSTALLER.map(|(group, resource)| Right::new("create", group, resource, ""));
         let denied = denied(cluster, "SelfSubjectAccessReview", json!({}), &rights).await;
-        if let Some(denied) = report.input(subject, "your rights", denied).flatten() {
+        if let Some(denied) = report.input(subject, "your rights", denied).filter(|denied| !denied.is_empty()) {
+            let denied = denied.join(", ");
             let remedy = "Install with the context of a cluster administrator";
             report.add(subject, Check::Rights.error(format!("you may not {denied}"), remedy));
         }
     }
     for agent in installed.controllers_of("agent") {
         let (denied, enforced) = tokio::join!(denied_to_agent(cluster, agent), enforces_policies(cluster));
-        if let Some(denied) = report.input(subject, "the agent's rights", denied).flatten() {
+        let denied = report.input(subject, "the agent's rights", denied).unwrap_or_default();
+        // Operators may withhold these on purpose.
+        let (of_secrets, denied): (Vec<String>, Vec<String>) =
+            denied.into_iter().partition(|right| right.ends_with(" secrets"));
+        if !of_secrets.is_empty() {
+            let problem = "the agent may not manage Secrets, so jobs that need tokens can't run";
+            report.add(subject, Check::Rights.note(problem, REINSTALL));
+        }
+        if !denied.is_empty() {
+            let denied = listed(denied.iter(), NAMED);
             let problem = format!("the agent may not {denied}, which version {VERSION} needs");
             report.add(subject, Check::Rights.error(problem, REINSTALL));
         }
@@ -63,7 +73,7 @@ pub async fn check(cluster: &Cluster, installed: &Installation) -> Report {
     report
 }
 
-async fn denied_to_agent(cluster: &Cluster, agent: &Controller) -> anyhow::Result<Option<String>> {
+async fn denied_to_agent(cluster: &Cluster, agent: &Controller) -> anyhow::Result<Vec<String>> {
     let pod = &agent.spec.template.spec;
     let home = agent.metadata.namespace.as_str();
     let mut rights = Vec::new();
@@ -87,8 +97,8 @@ async fn denied_to_agent(cluster: &Cluster, agent: &Controller) -> anyhow::Resul
     denied(cluster, "SubjectAccessReview", who, &rights).await
 }
 
-/// Lists the rights that somebody lacks, if any.
-async fn denied(cluster: &Cluster, kind: &str, who: Value, rights: &[Right]) -> anyhow::Result<Option<String>> {
+/// Lists the rights that somebody lacks.
+async fn denied(cluster: &Cluster, kind: &str, who: Value, rights: &[Right]) -> anyhow::Result<Vec<String>> {
     let batches = rights.chunks(BATCH).map(|batch| {
         let reviews: Vec<_> = batch.iter().map(|right| right.review(kind, who.clone())).collect();
         let list = json!({"apiVersion": "v1", "kind": "List", "items": reviews}).to_string();
@@ -101,8 +111,7 @@ async fn denied(cluster: &Cluster, kind: &str, who: Value, rights: &[Right]) -> 
         answers.map_err(|error| anyhow::anyhow!("{}", error.to_string().lines().next().unwrap_or_default()))?;
     anyhow::ensure!(answers.lines().count() == rights.len(), "kubectl did not answer every access review");
     let denied = rights.iter().zip(answers.lines()).filter(|(_, allowed)| *allowed != "true");
-    let denied: Vec<_> = denied.map(|(right, _)| format!("{} {}", right.verb, right.resource)).collect();
-    Ok((!denied.is_empty()).then(|| listed(denied.iter(), NAMED)))
+    Ok(denied.map(|(right, _)| format!("{} {}", right.verb, right.resource)).collect())
 }
 
 impl Right {

@@ -116,6 +116,9 @@ tests:
     input_series:
       - {series: 'tidewater_http_requests_total{instance="a", code="503"}', values: 0+10x70}
       - {series: 'tidewater_http_requests_total{instance="a", code="200"}', values: 0+90x70}
+      - {series: 'tidewater_http_requests_total{instance="a", code="200", route="/healthz"}', values: 0+200x70}
+      - {series: 'tidewater_http_requests_total{instance="a", code="200", route="/readyz"}', values: 0+200x70}
+      - {series: 'tidewater_http_requests_total{instance="a", code="200", route="/metrics"}', values: 0+200x70}
     alert_rule_test:
       - alertname: TidewaterApiErrors
         eval_time: 11m

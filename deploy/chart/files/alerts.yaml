@@ -57,10 +57,11 @@ groups:
           description: There were more than five elections in 30 minutes.
           runbook: docs/tasks/runbooks.md#tidewaterleaderflapping
 
+      # A load balancer's health checks may far outnumber the requests of users.
       - alert: TidewaterApiErrors
         expr: |
-          sum by (cluster, namespace) (rate(tidewater_http_requests_total{code=~"5..", route!="/readyz"}[5m]))
-            / sum by (cluster, namespace) (rate(tidewater_http_requests_total[5m])) > 0.05
+          sum by (cluster, namespace) (rate(tidewater_http_requests_total{code=~"5..", route!~"/healthz|/readyz|/metrics"}[5m]))
+            / sum by (cluster, namespace) (rate(tidewater_http_requests_total{route!~"/healthz|/readyz|/metrics"}[5m])) > 0.05
         for: 10m
         labels:
           severity: warning

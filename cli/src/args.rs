@@ -26,7 +26,7 @@ pub struct Cli {
 #[command(next_help_heading = "Global options")]
 pub struct Global {
     /// The coordinator's URL, or several separated by commas [default: the server in the kubeconfig
-    /// that TIDEWATER_KUBECONFIG names, or in the one of `tidewater dev`]
+    /// that TIDEWATER_KUBECONFIG names, or that of `tidewater dev` or `tidewater install`]
     #[arg(long, global = true, env = "TIDEWATER_SERVER", hide_env_values = true, value_name = "URL")]
     pub server: Option<String>,
     /// A file with your token; TIDEWATER_TOKEN has the token itself [default: that of `tidewater
@@ -105,6 +105,8 @@ pub enum Command {
     Clusters(commands::clusters::Args),
     /// Take clusters out of service and back: cordon, drain, uncordon, remove
     Cluster(commands::cluster::Args),
+    /// List the nodes of the fleet, or cordon, drain and uncordon single ones
+    Nodes(commands::nodes::Args),
     /// Show resource pools with their entitlement, usage and demand
     Pools(commands::pools::Args),
     /// Create, update or delete pools and ownership rules
@@ -113,6 +115,8 @@ pub enum Command {
     Data(commands::data::Args),
     /// Show the releases of the coordinators, and finish an upgrade
     Upgrade(commands::upgrade::Args),
+    /// Find faults of an installation, and print their remedies
+    Doctor(commands::doctor::Args),
     /// Show or set how long ended workloads are kept
     Retention(commands::retention::Args),
     /// Make the certificates of a stolen key useless
@@ -133,6 +137,12 @@ pub enum Command {
     Audit(commands::audit::Args),
     /// Print your token, as the exec plugin of a kubeconfig
     Credential,
+    /// Install or upgrade the coordinators in a Kubernetes cluster
+    Install(server_args!(crate::install::coordinators::Args)),
+    /// Add a Kubernetes cluster to the federation, or upgrade its agent
+    Join(server_args!(crate::install::join::Args)),
+    /// Remove Tidewater from a Kubernetes cluster
+    Uninstall(server_args!(crate::install::uninstall::Args)),
     /// Save all data of the coordinators to a file
     Backup(server_args!(commands::backup::Args)),
     /// Create the data directory of a new coordinator from a backup
@@ -165,9 +175,22 @@ pub const GROUPS: &[(&str, &[&str])] = &[
     ("Workloads", &["submit", "get", "describe", "why", "forecast", "logs", "dashboard", "cancel", "delete", "forget"]),
     (
         "The fleet",
-        &["capacity", "whatif", "clusters", "cluster", "pools", "pool", "data", "upgrade", "retention", "revoke"],
+        &[
+            "capacity",
+            "whatif",
+            "clusters",
+            "cluster",
+            "pools",
+            "pool",
+            "data",
+            "upgrade",
+            "retention",
+            "revoke",
+            "doctor",
+        ],
     ),
     ("Access", &["login", "logout", "whoami", "auth", "token", "access", "audit", "credential"]),
+    ("Installation", &["install", "join", "uninstall"]),
     ("Backups", &["backup", "restore", "resume"]),
     ("Try it", &["demo", "dev", "replay"]),
     ("Roles", &["coordinator", "agent", "node", "identity"]),

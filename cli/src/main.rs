@@ -19,6 +19,7 @@ macro_rules! print_error_line {
     }};
 }
 
+mod agent_status;
 mod args;
 #[cfg(all(test, feature = "server"))]
 mod command_reference;
@@ -28,8 +29,12 @@ mod demo;
 #[cfg(feature = "server")]
 mod dev;
 mod exit;
+mod federation;
 #[cfg(feature = "server")]
 mod guard;
+#[cfg(feature = "server")]
+mod install;
+mod kubectl;
 mod local_http;
 mod manifest;
 mod models;
@@ -39,6 +44,7 @@ mod roles;
 mod server;
 mod server_feature;
 mod shutdown;
+mod tool;
 
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -74,10 +80,14 @@ const DEFAULT_LOG_FILTER: &str =
 /// The events of the federation (docs/concepts/failures.md), which a coordinator logs as well.
 const EVENTS: &str = "coordinator::run::event_log=info";
 
+/// The state of the connections to coordinators, which an agent logs as well.
+const CONNECTIONS: &str = "agent::run::health=info";
+
 /// Writes logs to stderr, filtered by RUST_LOG.
 fn set_up_logging(command: &Command) {
     let default = match command {
         Command::Coordinator(_) => format!("{DEFAULT_LOG_FILTER},{EVENTS}"),
+        Command::Agent(_) => format!("{DEFAULT_LOG_FILTER},{CONNECTIONS}"),
         _ => DEFAULT_LOG_FILTER.to_owned(),
     };
     let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| default.into());

@@ -11,6 +11,8 @@ use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
+use super::cordons::Cordons;
+use super::health::Health;
 use super::nodes::NodeHandle;
 use super::orders::RuntimeOrder;
 use crate::clock;
@@ -41,6 +43,7 @@ pub struct Core {
     terms: Option<Terms>,
     links: BTreeMap<ReplicaId, mpsc::Sender<AgentMessage>>,
     nodes: BTreeMap<NodeSession, NodeHandle>,
+    health: Health,
 }
 
 impl Core {
@@ -52,9 +55,10 @@ impl Core {
         events: mpsc::Receiver<CoreEvent>,
         orders: mpsc::UnboundedSender<RuntimeOrder>,
         terms: Option<Terms>,
+        health: Health,
     ) -> Result<Self, OpenError> {
         let (agent, first) = Agent::open(journal, config, recovered, clock::monotonic(), unix_now())?;
-        Ok(Self { agent, first, events, orders, terms, links: BTreeMap::new(), nodes: BTreeMap::new() })
+        Ok(Self { agent, first, events, orders, terms, links: BTreeMap::new(), nodes: BTreeMap::new(), health })
     }
 
     /// Starts the thread and returns it. If the journal fails, the whole process ends: only the
@@ -104,7 +108,9 @@ impl Core {
         }
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        let mut cordons = Cordons::default();
         while !stop.is_cancelled() {
+            self.health.record_step(self.nodes.len(), self.events.len());
             let input = tokio::select! {
                 biased;
                 _ = ticks.tick() => Input::Tick,
@@ -130,6 +136,9 @@ impl Core {
                 },
                 () = stop.cancelled() => return Ok(()),
             };
+            if let Some(nodes) = cordons.observe(&input) {
+                let _ = self.orders.send(RuntimeOrder::Cordon(nodes));
+            }
             let now = clock::monotonic();
             // After a pause of the process, its leadership may have expired by now.
             self.exit_unless_leader();

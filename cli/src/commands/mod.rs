@@ -17,6 +17,8 @@ pub mod dashboard;
 pub mod data;
 pub mod delete;
 pub mod describe;
+pub mod doctor;
+mod drain;
 pub mod follow;
 pub mod forecast;
 pub mod forget;
@@ -24,6 +26,7 @@ pub mod get;
 pub mod inline;
 pub mod login;
 pub mod logs;
+pub mod nodes;
 pub mod pool;
 pub mod pools;
 #[cfg(feature = "server")]
@@ -51,7 +54,7 @@ use crate::exit::Failure;
 use crate::render::{Out, progress};
 use crate::server_feature::server_run;
 #[cfg(feature = "server")]
-use crate::{demo, dev, roles};
+use crate::{demo, dev, install, roles};
 
 /// Creates the runtime for a command. Long-running roles use all cores. Other commands need one
 /// thread and start faster with it. So does the node role, because each thread costs memory on
@@ -97,8 +100,10 @@ async fn dispatch(command: Command, global: Global, out: Out) -> anyhow::Result<
         Command::Pool(args) => pool::run(args, &global, &out).await,
         Command::Data(args) => data::run(args, &global, &out).await,
         Command::Cluster(args) => cluster::run(args, &global, &out).await,
+        Command::Nodes(args) => nodes::run(args, &global, &out).await,
         Command::Clusters(args) => clusters::run(args, &global, &out).await,
         Command::Upgrade(args) => upgrade::run(args, &global, &out).await,
+        Command::Doctor(args) => doctor::run(args, &global, &out).await,
         Command::Retention(args) => retention::run(args, &global, &out).await,
         Command::Revoke(args) => revoke::run(args, &global, &out).await,
         Command::Login(args) => login::login(args, &global, &out).await,
@@ -109,6 +114,9 @@ async fn dispatch(command: Command, global: Global, out: Out) -> anyhow::Result<
         Command::Token(args) => token::run(args, &global, &out).await,
         Command::Access(args) => access::run(args, &global, &out).await,
         Command::Audit(args) => audit::run(args, &global, &out).await,
+        Command::Install(args) => server_run!(args => Box::pin(install::coordinators::run(args, &global, &out)).await),
+        Command::Join(args) => server_run!(args => Box::pin(install::join::run(args, &global, &out)).await),
+        Command::Uninstall(args) => server_run!(args => Box::pin(install::uninstall::run(args, &global, &out)).await),
         Command::Backup(args) => server_run!(args => backup::run(args, &global, &out).await),
         Command::Restore(args) => server_run!(args => restore::run(args, &out)),
         Command::Resume(args) => resume::run(args, &global, &out).await,

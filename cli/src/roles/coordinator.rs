@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::mem::ManuallyDrop;
-use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use access::audit::AuditLog;
 use access::config::Config;
+use agent::listen;
 use anyhow::Context;
+use api::metrics::PoolMetrics;
 use api::sign_in::Gate;
 use coordinator::identity::renewal::RenewalIssuer;
 use coordinator::identity::workload_tokens::IssuerUrl;
@@ -23,7 +25,7 @@ use crate::shutdown::ShutdownSignal;
 /// Runs a replica of the control plane. A coordinator has one or three replicas.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The number of this replica, from 1; a replica that lost its disk needs a new one [default:
+    /// The number of this replica, from 1; it stays the same when its disk is replaced [default:
     /// the one in its certificate]
     #[arg(long)]
     pub id: Option<u64>,
@@ -45,9 +47,13 @@ pub struct Args {
     /// The same, but the file may be missing until it has been used once with this data directory
     #[arg(long, value_name = "FILE", conflicts_with = "access")]
     pub access_if_exists: Option<PathBuf>,
-    /// Another address for /healthz, /readyz and /metrics alone, for probes and Prometheus
+    /// Another address for /healthz, /readyz, /metrics and this replica's /warnings alone, without sign-in
     #[arg(long, value_name = "ADDRESS")]
     pub probes: Option<SocketAddr>,
+    /// Serve the metrics of pools at --probes despite sign-in. Whoever reaches that address sees the names, quotas
+    /// and usage of all pools
+    #[arg(long, env = "TIDEWATER_PUBLIC_POOL_METRICS")]
+    pub public_pool_metrics: bool,
     /// A host name under which browsers and programs reach the API, for example through a proxy;
     /// repeat it for each. IP addresses and names of private networks are always allowed
     #[arg(long = "allowed-host", value_name = "NAME")]
@@ -90,9 +96,9 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let credentials = crate::dev::federation::credentials(&args.identity)?;
     let id = explicit_id.map_or_else(|| replica_of_certificate(&credentials, &args.identity), Ok)?;
     let mut ended = ShutdownSignal::new()?;
-    let quic = UdpSocket::bind(args.listen).with_context(|| format!("--listen {}", args.listen))?;
-    let http = TcpListener::bind(args.http).with_context(|| format!("--http {}", args.http))?;
-    let probes = args.probes.map(|at| TcpListener::bind(at).with_context(|| format!("--probes {at}"))).transpose()?;
+    let quic = listen::udp(args.listen).with_context(|| format!("--listen {}", args.listen))?;
+    let http = listen::tcp(args.http).with_context(|| format!("--http {}", args.http))?;
+    let probes = args.probes.map(|at| listen::tcp(at).with_context(|| format!("--probes {at}"))).transpose()?;
     let config = coordinator::run::Config {
         id,
         data_dir: args.data_dir,
@@ -114,7 +120,8 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let api_runtime = ManuallyDrop::new(runtime::for_api().context("the threads of the API")?);
     let served = {
         let _entered = api_runtime.enter();
-        api::serve_beside(&running, listeners)
+        let pool_metrics = if args.public_pool_metrics { PoolMetrics::Public } else { PoolMetrics::Private };
+        api::serve_beside_with(&running, listeners, pool_metrics)
     };
     let http = served.with_context(|| format!("--http {}", args.http))?;
     if gate.is_none() {

@@ -5,6 +5,8 @@ pub mod coordinator;
 pub mod identity;
 pub mod kubernetes;
 pub mod node;
+mod probes;
+pub mod rotation;
 pub mod runtime;
 
 use std::collections::BTreeMap;

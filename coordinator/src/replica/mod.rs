@@ -11,6 +11,7 @@ mod clock;
 mod commit;
 mod fleet_events;
 mod forwards;
+mod handover;
 mod limits;
 mod peer;
 #[cfg(feature = "planted")]
@@ -33,6 +34,7 @@ use protocol::control::{AgentMessage, CoordinatorMessage};
 use protocol::identity::Identity;
 use protocol::ids::{ClusterName, LogIndex, MonotonicMs, Namespace, PoolName, ReplicaId, Term, Uid, UnixMs};
 
+use crate::event_counts::EventCounts;
 use crate::fleet::{Fleet, IntakeError};
 use crate::handle::{Change, Changes, ProposeError, ReadError, Release, ReplicaStatus, View};
 use crate::planner::{FinishedPlan, PlanRequest, Planner};
@@ -217,6 +219,7 @@ enum PlannedCommand {
     Archive,
     GrantCredit(Term, PoolName),
     EndDrained(Term, Uid),
+    NodesGone(ClusterName),
 }
 
 /// Returns how the planner tracks a command. `None` if no plan contains such commands. The match
@@ -231,6 +234,7 @@ fn planned(command: &Command) -> Option<PlannedCommand> {
         Command::Archive { .. } => Some(PlannedCommand::Archive),
         Command::GrantCredit(raising) => Some(PlannedCommand::GrantCredit(raising.term, raising.pool.clone())),
         Command::EndDrained(end) => Some(PlannedCommand::EndDrained(end.term, end.uid)),
+        Command::NodesGone { cluster, .. } => Some(PlannedCommand::NodesGone(cluster.clone())),
         Command::BeginTerm { .. }
         | Command::Submit { .. }
         | Command::SubmitList { .. }
@@ -259,6 +263,7 @@ fn planned(command: &Command) -> Option<PlannedCommand> {
         | Command::SetData { .. }
         | Command::DeleteData { .. }
         | Command::Cordon { .. }
+        | Command::CordonNode { .. }
         | Command::RemoveCluster { .. }
         | Command::Fence(_)
         | Command::SetTokenKey { .. }
@@ -287,6 +292,8 @@ pub struct Replica {
     reads: PendingReads,
     /// The term in which this replica leads. Set once its `BeginTerm` command is applied.
     leading_term: Option<Term>,
+    /// The last term that this process has led. It reports that term's events, even after it was deposed.
+    last_led_term: Option<Term>,
     /// The last term for which this replica proposed `BeginTerm`.
     proposed_term: Option<Term>,
     /// Commands of the last plan that are not applied yet. There is no new plan before that.
@@ -301,6 +308,7 @@ pub struct Replica {
     told: Confirmation,
     /// The tick at which each of the other replicas last announced its release.
     announced_at: BTreeMap<ReplicaId, u64>,
+    handover: Option<handover::PendingHandover>,
     last_snapshot: LogIndex,
     /// By how many the commands since the last snapshot exceed their entries.
     extra_commands: u64,
@@ -316,6 +324,8 @@ pub struct Replica {
     /// The changes since the last flush.
     changes: Vec<Change>,
     event_listener: Option<EventListener>,
+    /// The counts of the events that the listener gets.
+    pub(crate) event_counts: EventCounts,
 }
 
 /// A function that receives the fleet's events. It must not block.
@@ -343,6 +353,8 @@ impl Replica {
                 committed: state.applied,
                 voters,
                 awaits: driver.awaits(),
+                is_inviting: driver.is_inviting(),
+                is_copying: driver.is_copying(),
                 snapshot: last_snapshot,
                 snapshot_pending: false,
                 clock_ahead_ms: 0,
@@ -361,6 +373,7 @@ impl Replica {
             batch: Vec::new(),
             reads: PendingReads::default(),
             leading_term: None,
+            last_led_term: None,
             proposed_term: None,
             planned: BTreeSet::new(),
             too_large: size::LoggedAt::new(),
@@ -369,6 +382,7 @@ impl Replica {
             clock: LogClock::default(),
             told: Confirmation::default(),
             announced_at: BTreeMap::new(),
+            handover: None,
             last_snapshot,
             extra_commands: 0,
             snapshot_at: None,
@@ -378,6 +392,7 @@ impl Replica {
             outputs: Vec::new(),
             changes: Vec::new(),
             event_listener: None,
+            event_counts: EventCounts::default(),
         })
     }
 
@@ -448,6 +463,7 @@ impl Replica {
         self.plan_if_due(now);
         self.snapshot_if_due();
         self.status.snapshot = LogIndex(self.driver.store().snapshot_index());
+        self.status.is_copying = self.driver.is_copying();
         self.status.snapshot_pending = self.encoding.is_some() || self.driver.is_writing_snapshot();
         let changed = (!self.changes.is_empty()).then(|| Output::Changed(self.changes.drain(..).collect()));
         Ok(changed.into_iter().chain(self.outputs.drain(..)).collect())
@@ -460,10 +476,13 @@ impl Replica {
         self.request_peer_states();
         self.announce_release();
         self.announce_confirmation();
+        self.announce_agents();
         self.begin_term(now);
         self.expire(now);
         let mut actions = self.sessions.reject_removed(&self.state);
         actions.extend(self.sessions.tick(&self.state, now.mono));
+        actions.extend(self.sessions.announce_cordons(&self.state));
+        self.fleet.check_health(now);
         self.status.agent_setups = self.sessions.setups().clone();
         self.status.newer_cluster = self.sessions.newer_cluster().cloned();
         self.carry_out(now, actions);

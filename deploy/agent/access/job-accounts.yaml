@@ -1,3 +1,4 @@
+# Generated from deploy/chart by deploy/generate. Do not edit.
 # A job with a service account could escape `tidewater-pods`: the pods of its Deployment are created by
 # Kubernetes' controller, and have whatever labels it likes. So what the accounts of jobs create must have a
 # label by which that policy knows it. They are `spark`, those in the namespace's annotation
@@ -9,13 +10,23 @@ metadata:
   labels:
     app.kubernetes.io/name: tidewater
     app.kubernetes.io/component: agent
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Delete=false,Prune=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
+  # With all defaults spelled out. Otherwise a new release that takes up this policy and its binding
+  # would seem to change them, and conflict with their earlier field manager.
   matchConstraints:
+    matchPolicy: Equivalent
+    namespaceSelector: {}
+    objectSelector: {}
     resourceRules:
       - apiGroups: ["", apps, batch]
         apiVersions: [v1]
         operations: [CREATE, UPDATE]
         resources: [cronjobs, daemonsets, deployments, jobs, pods, replicasets, replicationcontrollers, statefulsets]
+        scope: "*"
   matchConditions:
     - name: is-an-account-of-the-namespace
       expression: request.userInfo.username.startsWith('system:serviceaccount:' + request.namespace + ':')
@@ -67,10 +78,16 @@ metadata:
   labels:
     app.kubernetes.io/name: tidewater
     app.kubernetes.io/component: agent
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Delete=false,Prune=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   policyName: tidewater-job-accounts
   validationActions: [Deny]
   matchResources:
+    matchPolicy: Equivalent
+    objectSelector: {}
     namespaceSelector:
       matchExpressions:
         - {key: tidewater.dev/pods, operator: NotIn, values: [privileged]}

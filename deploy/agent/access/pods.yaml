@@ -1,3 +1,4 @@
+# Generated from deploy/chart by deploy/generate. Do not edit.
 # What the pods of jobs may request. By default that is what the Pod Security Standard `baseline`
 # allows, and the service accounts `default` and `spark`. The API server enforces it, also for the
 # pods that Spark's drivers create themselves. A platform team allows more for a single namespace:
@@ -9,8 +10,8 @@
 # | annotation tidewater.dev/host-paths=/mnt/nvme,/data | these folders of the node |
 # | annotation tidewater.dev/service-accounts=reader,writer | these service accounts |
 #
-# If the agent has another --spark-service-account, patch its name in both expressions, and in
-# job-accounts.yaml.
+# A kustomization that sets --spark-service-account has to patch that name in both expressions, and
+# in job-accounts.yaml. Both policies outlive a Helm release, as the jobs that they confine do.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -18,13 +19,23 @@ metadata:
   labels:
     app.kubernetes.io/name: tidewater
     app.kubernetes.io/component: agent
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Delete=false,Prune=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
+  # With all defaults spelled out. Otherwise a new release that takes up this policy and its binding
+  # would seem to change them, and conflict with their earlier field manager.
   matchConstraints:
+    matchPolicy: Equivalent
+    namespaceSelector: {}
+    objectSelector: {}
     resourceRules:
       - apiGroups: [""]
         apiVersions: [v1]
         operations: [CREATE]
         resources: [pods]
+        scope: "*"
   matchConditions:
     - name: belongs-to-a-job
       expression: >-
@@ -118,10 +129,16 @@ metadata:
   labels:
     app.kubernetes.io/name: tidewater
     app.kubernetes.io/component: agent
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Delete=false,Prune=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   policyName: tidewater-pods
   validationActions: [Deny]
   matchResources:
+    matchPolicy: Equivalent
+    objectSelector: {}
     namespaceSelector:
       matchExpressions:
         - {key: tidewater.dev/pods, operator: NotIn, values: [privileged]}

@@ -95,10 +95,15 @@ impl TestEnvironment {
         let mut command = Command::new(tidewater());
         command.args(arguments).env(MARK, &self.mark).env("TMPDIR", self.path("tmp"));
         // The user's own servers and settings must not affect the test.
-        for name in ["TIDEWATER_SERVER", "TIDEWATER_KUBECONFIG", "TIDEWATER_TOKEN", "CLICOLOR_FORCE"] {
+        for name in
+            ["TIDEWATER_SERVER", "TIDEWATER_KUBECONFIG", "TIDEWATER_FEDERATION", "TIDEWATER_TOKEN", "CLICOLOR_FORCE"]
+        {
             command.env_remove(name);
         }
+        // A developer's proxy can't reach the test bed's nodes.
+        let exempt = std::env::var("NO_PROXY").or_else(|_| std::env::var("no_proxy")).unwrap_or_default();
         command
+            .env("NO_PROXY", format!("{exempt},10.64.0.0/11"))
             .env("XDG_DATA_HOME", self.path("data"))
             .env("XDG_CONFIG_HOME", self.path("config"))
             .current_dir(self.dir.path());

@@ -5,6 +5,7 @@
 //! if any remain. Tests that this machine can't run are listed as ignored, with the reason.
 //! `TIDEWATER_SEED=N` changes the random times of kills, and a failure prints its seed.
 
+mod adoption;
 mod ageing;
 mod api;
 mod attempts;
@@ -13,6 +14,7 @@ mod bad_starts;
 mod balancer;
 mod budgets;
 mod certificates;
+mod chart;
 mod clients;
 mod clouds;
 mod commands;
@@ -25,6 +27,7 @@ mod dashboard;
 mod demo;
 mod deploy;
 mod dev;
+mod doctor;
 mod environment;
 mod exhausted;
 mod failover;
@@ -46,14 +49,18 @@ mod leadership;
 mod ledger;
 mod linearizability;
 mod manifests;
+mod monitoring;
 mod native_ray;
 mod nodes;
 mod operators;
+mod packages;
 mod paths;
 mod pauses;
 mod planes;
 mod pod_policy;
+mod prices;
 mod program;
+mod proxies;
 mod readme;
 mod real_node;
 mod relay;
@@ -65,7 +72,9 @@ mod takeover;
 mod tokens;
 mod torch;
 mod upgrades;
+mod upkeep;
 mod users;
+mod workstation;
 
 use std::process::ExitCode;
 
@@ -101,6 +110,11 @@ const TESTS: &[(&str, Test)] = &[
     ("readme::two_cluster_setup_works_as_documented", readme::as_written),
     ("grace::a_preempted_job_resumes_where_it_stopped", grace::of_processes),
     ("cordons::drain_moves_workloads_to_other_cluster", cordons::drained_and_removed),
+    ("monitoring::prometheus_agrees_with_api_across_leaders", monitoring::scraped),
+    ("monitoring::alerts_have_runbooks_and_pass_their_cases", monitoring::alert_rules),
+    ("monitoring::sign_in_hides_pools_from_probes", monitoring::private_pools),
+    ("cordons::node_drain_moves_whole_gang", cordons::node_drained),
+    ("prices::new_prices_need_no_restart", prices::reloaded),
     ("demo::succeeds_and_cleans_up", demo::plain),
     ("demo::survives_leader_kill", demo::chaos),
     ("pauses::agent_paused_beyond_lease_recovers", pauses::agent),
@@ -115,9 +129,17 @@ const TESTS: &[(&str, Test)] = &[
     ("dev::runs_workloads_and_answers_every_command", dev::answers),
     ("sign_in::teams_are_isolated", sign_in::two_teams),
     ("sign_in::coordinator_reloads_files_and_fails_closed", sign_in::of_a_coordinator),
+    ("proxies::client_works_behind_a_proxy", proxies::all_requests),
     ("sign_in::works_in_a_browser", sign_in::in_a_browser),
     ("landing::gangs_start_whole_or_name_their_obstacle", landing::cases::all),
     ("dev::sigterm_stops_workloads_and_restart_retries_them", dev::ends_and_comes_back),
+    ("doctor::names_faults_of_coordinators", doctor::coordinators::faults),
+    ("doctor::names_faults_in_kubernetes", doctor::kubernetes::faults),
+    ("doctor::dropped_udp_and_recovery_are_reported", doctor::links::dropped_udp),
+    ("doctor::rejected_agents_name_the_cause", doctor::links::rejections),
+    ("doctor::listeners_accept_ipv4_and_ipv6", doctor::links::dual_stack),
+    ("packages::installed_package_runs_jobs_without_checkout", packages::debian),
+    ("packages::release_has_equivalent_image_and_all_files", packages::release),
     ("dev::log_filter_selects_by_span", dev::logs_spans),
     ("dev::signal_during_startup_exits_cleanly", dev::ends_while_starting),
     ("dev::restart_after_kill_recovers_running_workloads", dev::killed_and_comes_back),
@@ -125,6 +147,7 @@ const TESTS: &[(&str, Test)] = &[
     ("bad_starts::errors_print_one_line_and_clean_up", bad_starts::one_line_each),
     ("bad_starts::roles_report_unusable_resources", bad_starts::roles),
     ("bad_starts::full_disk_is_reported", bad_starts::full_disk),
+    ("adoption::old_manifests_move_to_the_chart", adoption::of_old_manifests),
     ("ledger::checker_detects_duplicate_and_missing_runs", ledger::finds_faults),
     ("crashes::coordinator_kills_never_lose_or_duplicate_work", crashes::coordinators),
     ("crashes::agent_kills_never_lose_or_duplicate_work", crashes::agents),
@@ -136,6 +159,7 @@ const TESTS: &[(&str, Test)] = &[
     ("attempts::attempt_outlives_agent_and_reports_once", attempts::outlive_their_agent),
     ("attempts::agent_crash_during_launch_starts_attempt_once", attempts::killed_in_mid_launch),
     ("landing::random_gangs_land_as_planned", landing::random::gangs),
+    ("chart::adopts_kustomize_installations", chart::lifecycle::adopts_kustomize_installations),
     ("attempts::killed_guard_causes_retry", attempts::guard_killed),
     ("attempts::cancellation_applies_after_agent_restart", attempts::cancelled_without_agent),
     ("attempts::wiped_agent_requires_manual_forget", attempts::forgotten),
@@ -147,6 +171,10 @@ const TESTS: &[(&str, Test)] = &[
     ("exhausted::resource_exhaustion_never_loses_or_duplicates_work", exhausted::files_and_memory),
     ("pauses::machine_pause_causes_no_retries", pauses::everything),
     ("damage::wiped_coordinator_recovers_from_peers", damage::lost),
+    ("upkeep::jobs_survive_growth_and_new_disks", upkeep::replicas::grow_and_replace_disks),
+    ("upkeep::processes_survive_ca_replacement", upkeep::ca::of_processes),
+    ("upkeep::pods_survive_ca_replacement", upkeep::ca::of_kubernetes),
+    ("upkeep::replaced_user_ca_is_rejected", upkeep::ca::of_users),
     ("damage::truncated_log_is_repaired_or_rejected", damage::shortened),
     ("damage::a_flipped_bit_is_never_served", damage::flipped),
     ("damage::corrupt_agent_journal_never_duplicates_attempts", damage::journal),
@@ -167,6 +195,12 @@ const TESTS: &[(&str, Test)] = &[
     ("dashboard::serves_ray_and_spark_uis_while_running", dashboard::of_ray_and_spark),
     ("kubernetes::workloads_run_once_despite_agent_kill", kubernetes::placed_once),
     ("manifests::jobs_keep_kubernetes_semantics", manifests::follow_kubernetes),
+    ("chart::kustomize_folders_are_current", chart::values::kustomize_folders_are_current),
+    ("chart::bad_values_are_rejected", chart::values::bad_values_are_rejected),
+    ("chart::only_startup_settings_restart_pods", chart::values::only_startup_settings_restart_pods),
+    ("chart::settings_reach_their_objects", chart::values::settings_reach_their_objects),
+    ("chart::monitoring_follows_roles", chart::values::monitoring_follows_roles),
+    ("chart::cloud_values_meet_requirements", chart::clouds::cloud_values_meet_requirements),
     ("releases::old_data_opens_completely", releases::data_opens),
     ("releases::old_metrics_still_exist", releases::metrics_remain),
     ("releases::old_flags_still_exist", releases::flags_remain),
@@ -188,10 +222,13 @@ const TESTS: &[(&str, Test)] = &[
 
 /// Tests that run only with `--ignored` or `tests/run --full`, before a release.
 const BEFORE_RELEASE: &[(&str, Test)] = &[
+    ("upkeep::kubernetes_procedures_work_as_documented", upkeep::installed::as_written),
     ("operators::job_failures_are_final_except_driver_loss", operators::decide_ends),
     ("manifests::missing_object_moves_job_to_next_cluster", manifests::missing_objects),
     ("issuers::external_issuers_authenticate_users_and_service_accounts", issuers::of_others),
     ("clients::informers_and_watchers_follow_all_changes", clients::follow_changes),
+    ("adoption::old_release_upgrades_under_a_job", adoption::of_old_release),
+    ("adoption::current_manifests_move_to_the_chart", adoption::of_current_manifests),
     ("flux::syncs_workloads_and_pools_and_finds_them_healthy", flux::syncs),
     ("grace::ray_and_spark_processes_save_state", grace::of_frameworks),
     ("grace::jobs_save_state_in_pods", grace::in_pods),

@@ -8,6 +8,7 @@ mod drains;
 mod explain;
 mod gangs;
 mod idle;
+mod overview;
 mod pools;
 mod stops;
 mod warnings;
@@ -17,17 +18,19 @@ use std::collections::BTreeMap;
 use protocol::ids::{Uid, UnixMs, WorkloadKey};
 
 use crate::capacity::Capacity;
+use crate::closed_nodes;
 use crate::commands::{Binding, DrainEnd, GrantCredit, Growth, IdleEnd, Preemption};
-use crate::quarantine;
 use crate::queue::{PassOutcome, SchedulingPass};
 use crate::state::State;
 use crate::state::reasons::Waiting;
 
 pub use crate::capacity::{FRESH_MS, IDLE_AFTER_MS, IDLE_PERCENT};
 pub use crate::placement::plan_cache::PlanCache;
+pub use crate::queue::backlog::{Backlog, QueueReason, QueuedGroup};
 pub use crate::state::planner_memory::{PlannerMemory, RECLAIM_AFTER_MS};
 pub use explain::{explain, explain_workload};
 pub use gangs::{GangAnswer, GangQuestion, gangs};
+pub use overview::{Allocation, Overview, overview};
 pub use pools::{PoolSummary, pools};
 pub use warnings::{quick_warnings, warnings};
 
@@ -127,7 +130,7 @@ pub(crate) fn make_plan(
     at: UnixMs,
     limits: PlanLimits,
 ) -> Plan {
-    let usable = quarantine::usable(state, capacity, at);
+    let usable = closed_nodes::usable(state, capacity, at);
     let mut pass = SchedulingPass::new(state, &usable, memory, std::mem::take(cache), at);
     pass.run(limits.bindings);
     let (credit_grants, credit) = pass.grant_credit();

@@ -24,7 +24,7 @@ const CERTIFICATE_WAIT: Duration = Duration::from_secs(2);
 /// The interval at which a standby looks for a renewed certificate.
 const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(300);
 
-/// What it takes to connect to a replica.
+/// The settings for connecting to a replica.
 #[derive(Clone)]
 pub struct Connector {
     /// The socket.

@@ -87,7 +87,7 @@ impl Cause {
 pub struct Fault {
     /// Its kind.
     pub cause: Cause,
-    /// What was observed. It doesn't change between attempts, so that repetitions can be recognized.
+    /// The symptom. It doesn't change between attempts, so that repetitions can be recognized.
     pub problem: String,
 }
 

@@ -71,7 +71,7 @@ fn variable(name: &str) -> Option<PathBuf> {
     std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from)
 }
 
-/// What is installed where. Intentions are recorded before they are carried out, so that a repeated command can
+/// The roles of each cluster. Intentions are recorded before they are carried out, so that a repeated command can
 /// finish an interrupted one.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]

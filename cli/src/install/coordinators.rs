@@ -50,7 +50,7 @@ pub struct Args {
     chart: ChartOptions,
 }
 
-/// What the command is going to apply.
+/// The settings that the command is going to apply.
 struct Plan {
     values: Value,
     manifest: String,

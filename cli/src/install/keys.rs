@@ -18,7 +18,7 @@ use crate::roles::rotation;
 
 const IDENTITY_FILES: [&str; 5] = ["ca.pem", "cert.pem", "key.pem", "issuer.pem", "issuer.key"];
 
-/// What happens to an identity that the directory already has.
+/// The treatment of an identity that the directory already has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Renewal {
     /// Its holder renews the certificate by itself, so a new one would only restart it.

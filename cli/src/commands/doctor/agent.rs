@@ -12,7 +12,7 @@ use crate::agent_status::{AgentStatus, LinkFault, LinkStatus};
 
 /// Certificates are renewed 60 days before they expire, so one with less than this left is not being renewed.
 const EXPIRY_NOTICE_MS: u64 = 14 * 86_400_000;
-/// What remains unchecked without a status.
+/// The checks that need a status.
 pub const CHECKED: &str = "the agent's connections, certificate and clock";
 
 /// A status, and the response that had it.

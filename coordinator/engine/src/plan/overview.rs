@@ -20,7 +20,7 @@ pub struct Overview {
     pub pools: BTreeMap<PoolName, PoolSummary>,
     /// The pools that have a queue.
     pub backlogs: BTreeMap<PoolName, Backlog>,
-    /// What pools hold in each usable cluster.
+    /// The allocations of pools in each usable cluster.
     pub allocations: BTreeMap<ClusterName, BTreeMap<PoolName, Allocation>>,
 }
 

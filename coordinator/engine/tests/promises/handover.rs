@@ -153,7 +153,7 @@ fn pools_do_not_trade_a_scarce_node_for_ever() {
 }
 
 #[test]
-fn cpu_job_keeps_the_place_of_the_gpu_job_it_overtook() {
+fn overtaking_cpu_job_keeps_its_place() {
     for terms in ["", "within"] {
         let mut world = World::new(&["1xH100"], DELAY_MS, LAGS[0]);
         world.pool("a", &format!("gpu=8 {terms}"));

@@ -18,7 +18,7 @@ const ROLES: [&str; 2] = [
 ];
 /// The admission policies that confine jobs.
 const POLICIES: [&str; 2] = ["tidewater-pods", "tidewater-job-accounts"];
-/// What an installation creates that the administrator of a namespace can't, by API group.
+/// The installed resources that the administrator of a namespace can't create, by API group.
 const CREATED_BY_INSTALLER: [(&str, &str); 5] = [
     ("", "namespaces"),
     ("rbac.authorization.k8s.io", "clusterroles"),

@@ -15,7 +15,7 @@ use engine::state::State;
 use super::exposition::{Labels, describe, from_milli};
 use super::names::{Names, Slots};
 
-/// Who reads the metrics.
+/// The kind of client that reads the metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reader {
     Prometheus,

@@ -31,7 +31,7 @@ use crate::errors::ApiError;
 const MAX_AGE_PER_ITEM: Duration = Duration::from_micros(100);
 const MAX_AGE: Duration = Duration::from_secs(10);
 
-/// Who gets the metrics that name pools.
+/// The audience of the metrics that name pools.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PoolMetrics {
     /// Whoever may read all pools. With sign-in, that is nobody on the socket for probes.
@@ -40,7 +40,7 @@ pub enum PoolMetrics {
     Public,
 }
 
-/// What a replica keeps from one scrape to the next.
+/// The state that a replica keeps from one scrape to the next.
 #[derive(Debug, Default)]
 pub(crate) struct Collector {
     names: Names,

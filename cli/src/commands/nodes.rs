@@ -5,7 +5,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use anyhow::Context;
-use protocol::api::{CordonRequest, DrainRequest, Edit, FleetNode, NodeCondition, NodeConditionKind};
+use protocol::api::{ClusterObject, CordonRequest, DrainRequest, Edit, FleetNode, NodeCondition, NodeConditionKind};
 use protocol::ids::{ClusterName, NodeName};
 use serde::Serialize;
 use tidewater_client::{Client, ClientError, NodeQuery};
@@ -88,7 +88,10 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
         None => {
             let client = connect(global, PATIENCE_TO_READ)?;
             let list = progress::with_spinner("waiting for the server", client.fleet_nodes(&query)).await?;
-            out.object(&list, || nodes::list(&list.items, out))
+            let clusters = progress::with_spinner("waiting for the server", client.clusters()).await?;
+            out.object(&list, || nodes::list(&list.items, out))?;
+            warn_of_missing_nodes(&clusters.items, &query, out);
+            Ok(())
         }
         Some(_) if query != NodeQuery::default() => {
             Err(Failure::input("filters only apply to the list: leave them out, and name nodes as CLUSTER/NODE").into())
@@ -117,6 +120,19 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
             each("node", &names, out, lift, |_| "unquarantined").await
         }
         Some(NodeAction::Drain { name, options }) => drain::run(name, options, global, out).await,
+    }
+}
+
+/// Nodes are not in the log, so a coordinator that started after a cluster was lost can't list them as unhealthy.
+fn warn_of_missing_nodes(clusters: &[ClusterObject], query: &NodeQuery, out: &Out) {
+    for cluster in clusters.iter().filter(|cluster| cluster.status.age_ms.is_none()) {
+        let name = cluster.metadata.name.as_str();
+        if query.cluster.as_ref().is_none_or(|only| only.as_str() == name) {
+            out.warn(&format!(
+                "nodes of cluster {name} are missing, because its agent has not reported to this coordinator: see \
+                 `tidewater clusters`"
+            ));
+        }
     }
 }
 

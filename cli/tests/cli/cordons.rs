@@ -157,9 +157,22 @@ fn node_commands_show_progress_and_remaining_conditions() {
     }
 }
 
+/// Starts a server with these nodes, which has not heard from the cluster `eu-2`.
+fn fleet_of(nodes: Vec<Value>) -> Fake {
+    Fake::start(move |request| if request.place() == "/nodes" { ok(list(7, &nodes)) } else { ok(clusters()) })
+}
+
+#[test]
+fn node_list_warns_of_unreported_clusters() {
+    let fake = fleet_of(vec![]);
+    let ran = run(&fake.url, &["nodes", "--unhealthy"]);
+    assert!(ran.code == 0 && ran.stderr.contains("nodes of cluster eu-2 are missing"), "{ran:?}");
+    assert_eq!(run(&fake.url, &["nodes", "--cluster", "eu-1"]).stderr, "");
+}
+
 #[test]
 fn node_list_sends_filters_and_shows_reasons() {
-    let fake = Fake::start(|_| ok(list(7, &[node(1)])));
+    let fake = fleet_of(vec![node(1)]);
     let ran = run(&fake.url, &["nodes", "--unhealthy", "--cordoned", "--cluster", "eu-1"]);
     for text in ["eu-1/gpu-7", "Unhealthy,Unschedulable", r"not\x1bready; by kubectl"] {
         assert!(ran.stdout.contains(text), "{ran:?}");

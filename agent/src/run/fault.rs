@@ -65,7 +65,9 @@ impl Cause {
             Self::NoAnswer => {
                 "Check that it is running, and that firewalls, network policies and load balancers pass UDP to this port"
             }
-            Self::OtherCa => "Issue both certificates from the same CA (`tidewater join` or `tidewater identity`)",
+            Self::OtherCa => {
+                "Issue both certificates from the same CA (`tidewater join` or `tidewater identity --ca DIR`)"
+            }
             Self::Expired => "If both clocks are right, replace the certificate (docs/tasks/upkeep.md)",
             Self::NotYetValid => "Synchronize the clocks of both ends, and of the machine that issued the certificate",
             Self::Revoked => "Replace the certificate and its key (docs/tasks/upkeep.md)",
@@ -179,7 +181,7 @@ impl Fault {
                 }
             }
             AlertDescription::CertificateRequired => {
-                Self::refused("it requires a certificate, because only agents of Kubernetes clusters accept tokens")
+                Self::refused("it wants a certificate and can't verify tokens, which requires a Kubernetes cluster")
             }
             AlertDescription::NoApplicationProtocol => Self::incompatible(),
             _ => return None,

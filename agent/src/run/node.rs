@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::core::unix_now;
 use super::dial;
-use super::fault::Fault;
+use super::fault::{Cause, Fault};
 use crate::node::NodeSampler;
 
 /// The first and the longest time between two attempts to connect. The actual time is a random
@@ -173,7 +173,11 @@ impl NodeLink {
             Proof::Certificate(credentials) => credentials.holder().ok(),
             Proof::Token(_) => None,
         };
-        Fault::of(error, own.as_ref(), unix_now())
+        let mut fault = Fault::of(error, own.as_ref(), unix_now());
+        if fault.cause == Cause::WrongPeer {
+            fault.problem += &format!("; it must be the agent of cluster {}", self.cluster);
+        }
+        fault
     }
 
     async fn connect(&self, turn: usize, report: &impl Fn(LinkStatus)) -> Result<Link, Disconnection> {

@@ -19,15 +19,14 @@ pub enum Cloud {
 }
 
 impl Cloud {
-    /// Returns its values, and says so.
-    pub fn values(self, nodes: &[Value], out: &Out) -> anyhow::Result<Value> {
+    /// Returns its values, and says so. The cluster IP of any Service tells the address family.
+    pub fn values(self, cluster_ip: &str, out: &Out) -> anyhow::Result<Value> {
         if self == Self::None {
             return Ok(Value::Null);
         }
         out.note(&format!("Using the settings for {} (see --cloud)", name(&self)));
         let mut preset = helm::chart_values(&format!("values-{}.yaml", name(&self)))?;
-        let is_ipv6 = nodes.iter().any(|node| node.text("status.addresses.0.address").contains(':'));
-        if is_ipv6 && matches!(self, Self::Eks | Self::EksAuto) {
+        if cluster_ip.contains(':') && matches!(self, Self::Eks | Self::EksAuto) {
             values::merge(&mut preset, &helm::chart_values("values-eks-ipv6.yaml")?);
         }
         Ok(preset)
@@ -56,18 +55,31 @@ pub fn name(value: &impl ValueEnum) -> String {
     value.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
 }
 
+/// Returns the values for the given or detected cloud.
+pub async fn preset(target: &Target, given: Option<Cloud>, out: &Out) -> anyhow::Result<Value> {
+    let Some(cloud) = given.or(detect(&sample_nodes(target).await?)) else {
+        refuse!(
+            "{} has no nodes yet, so its cloud can't be detected: add --cloud with eks-auto, eks, gke, aks, openshift \
+             or none",
+            target.site
+        );
+    };
+    let service: Option<Value> = target.cluster.namespace("default").get("service", "kubernetes").await?;
+    cloud.values(service.unwrap_or_default().text("spec.clusterIP"), out)
+}
+
 /// Returns some nodes. All of a large cluster would take minutes.
-pub async fn sample_nodes(target: &Target) -> anyhow::Result<Vec<Value>> {
+async fn sample_nodes(target: &Target) -> anyhow::Result<Vec<Value>> {
     let list: Value = serde_json::from_str(&target.cluster.raw("/api/v1/nodes?limit=100").await?)?;
     Ok(list.items("items").to_vec())
 }
 
-/// Returns the service that runs these nodes.
-pub fn detect(nodes: &[Value]) -> Cloud {
+/// Returns the service that runs these nodes. EKS Auto Mode and GKE Autopilot may have none until a pod needs one.
+fn detect(nodes: &[Value]) -> Option<Cloud> {
     let labels = || nodes.iter().map(|node| node.at("metadata.labels"));
     let has_label = |key: &str| labels().any(|labels| labels.get(key).is_some());
     let runs_on = |provider: &str| nodes.iter().any(|node| node.text("spec.providerID").starts_with(provider));
-    if has_label("node.openshift.io/os_id") {
+    let cloud = if has_label("node.openshift.io/os_id") {
         Cloud::Openshift
     } else if labels().any(|labels| labels["eks.amazonaws.com/compute-type"] == "auto") {
         Cloud::EksAuto
@@ -80,14 +92,19 @@ pub fn detect(nodes: &[Value]) -> Cloud {
         Cloud::Aks
     } else {
         Cloud::None
-    }
+    };
+    (!nodes.is_empty()).then_some(cloud)
+}
+
+/// Only its nodes tell Autopilot from GKE Standard, which has the same APIs but is rarely empty.
+fn is_autopilot(version: &str, nodes: &[Value]) -> bool {
+    nodes.iter().any(|node| node.name().starts_with("gk3-")) || nodes.is_empty() && version.contains("-gke")
 }
 
 /// Chooses the node role of a new member. `flavor` is the one that its values ask for, if any.
 pub async fn node_role(target: &Target, flavor: &str) -> anyhow::Result<NodeRole> {
     let nodes = sample_nodes(target).await?;
-    let is_autopilot = nodes.iter().any(|node| node.name().starts_with("gk3-"));
-    Ok(if is_autopilot || helm::major_minor(&target.version) < Some((1, 32)) {
+    Ok(if is_autopilot(&target.version, &nodes) || helm::major_minor(&target.version) < Some((1, 32)) {
         NodeRole::Off
     } else if let Ok(role) = NodeRole::from_str(flavor, false) {
         role
@@ -105,6 +122,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn empty_clusters_get_no_wrong_settings() {
+        assert_eq!(detect(&[]), None);
+        assert!(is_autopilot("v1.33.5-gke.1", &[]));
+        assert!(!is_autopilot("v1.33.5-gke.1", &[json!({"metadata": {"name": "gke-a"}})]));
+        assert!(!is_autopilot("v1.33.5-eks-1", &[]));
+        assert!(Cloud::EksAuto.values("fd00::1", &Out::plain()).unwrap().to_string().contains("dualstack"));
+    }
+
+    #[test]
     fn nodes_select_a_preset() {
         for (provider, labels, cloud) in [
             ("aws:///eu-west-1a/i-1", json!({}), Cloud::Eks),
@@ -115,8 +141,11 @@ mod tests {
             ("azure:///subscriptions/s", json!({}), Cloud::Aks),
             ("k3s://n", json!({}), Cloud::None),
         ] {
-            assert_eq!(detect(&[json!({"metadata": {"labels": labels}, "spec": {"providerID": provider}})]), cloud);
-            assert_eq!(cloud.values(&[], &Out::plain()).unwrap().is_null(), cloud == Cloud::None);
+            assert_eq!(
+                detect(&[json!({"metadata": {"labels": labels}, "spec": {"providerID": provider}})]),
+                Some(cloud)
+            );
+            assert_eq!(cloud.values("10.0.0.1", &Out::plain()).unwrap().is_null(), cloud == Cloud::None);
         }
     }
 }

@@ -143,8 +143,7 @@ impl<'a> Session<'a> {
         let is_new = self.earlier.is_null() && adopted.is_null();
         let mut preset = Value::Null;
         if is_new || options.cloud.is_some() {
-            let nodes = cloud::sample_nodes(&self.target).await?;
-            preset = options.cloud.unwrap_or_else(|| cloud::detect(&nodes)).values(&nodes, self.out)?;
+            preset = cloud::preset(&self.target, options.cloud, self.out).await?;
         }
         if self.target.has_coordinators() {
             values::take(&mut preset, "coordinator.storage");

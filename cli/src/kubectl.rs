@@ -1,5 +1,6 @@
 //! Reads and writes the objects of a Kubernetes cluster through the user's `kubectl`.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -18,6 +19,28 @@ pub struct KubeArgs {
     /// The kubeconfig with that context [default: that of kubectl]
     #[arg(long, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
+    /// The files that kubectl read by default when the cluster was recorded.
+    #[arg(skip)]
+    #[serde(default, rename = "searchPath")]
+    pub search_path: Vec<PathBuf>,
+}
+
+impl KubeArgs {
+    /// Returns `KUBECONFIG` for a recorded cluster. The current files come last, for a record from another machine.
+    pub fn kubeconfig_variable(&self) -> Option<OsString> {
+        if self.search_path.is_empty() {
+            return None;
+        }
+        std::env::join_paths(self.search_path.iter().cloned().chain(default_kubeconfigs())).ok()
+    }
+}
+
+/// Returns the files that kubectl reads without `--kubeconfig`.
+pub fn default_kubeconfigs() -> Vec<PathBuf> {
+    match std::env::var_os("KUBECONFIG").filter(|list| !list.is_empty()) {
+        Some(list) => std::env::split_paths(&list).filter_map(|file| std::path::absolute(file).ok()).collect(),
+        None => Vec::from_iter(std::env::home_dir().map(|home| home.join(".kube/config"))),
+    }
 }
 
 /// `kubectl` for one cluster.
@@ -27,7 +50,8 @@ pub struct Kubectl(Tool);
 impl Kubectl {
     /// Returns `kubectl` for a cluster. Each call is killed after `limit`.
     pub fn new(cluster: &KubeArgs, limit: Duration) -> Self {
-        let tool = Tool::new("kubectl", "https://kubernetes.io/docs/tasks/tools/", limit);
+        let tool = Tool::new("kubectl", "https://kubernetes.io/docs/tasks/tools/", limit)
+            .variable("KUBECONFIG", cluster.kubeconfig_variable());
         Self(tool.option("kubeconfig", cluster.kubeconfig.as_ref()).option("context", cluster.context.as_ref()))
     }
 

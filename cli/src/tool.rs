@@ -35,13 +35,14 @@ pub struct Tool {
     program: &'static str,
     homepage: &'static str,
     options: Vec<OsString>,
+    variables: Vec<(&'static str, OsString)>,
     limit: Duration,
 }
 
 impl Tool {
     /// Returns a program on the PATH whose calls are killed after `limit`.
     pub fn new(program: &'static str, homepage: &'static str, limit: Duration) -> Self {
-        Self { program, homepage, options: Vec::new(), limit }
+        Self { program, homepage, options: Vec::new(), variables: Vec::new(), limit }
     }
 
     /// Adds `--name=value` to every call. In this form, no value can be mistaken for another option.
@@ -54,15 +55,23 @@ impl Tool {
         self
     }
 
-    /// Returns the program's name, followed by the shared options.
-    pub fn command_line(&self) -> Vec<OsString> {
-        [self.program.into()].into_iter().chain(self.options.clone()).collect()
+    /// Sets an environment variable for every call.
+    pub fn variable(mut self, name: &'static str, value: Option<OsString>) -> Self {
+        self.variables.extend(value.map(|value| (name, value)));
+        self
+    }
+
+    /// Returns a shell that runs `script`, with the program and its shared options as arguments.
+    pub fn in_shell(&self, script: &str) -> std::process::Command {
+        let mut command = std::process::Command::new("/bin/sh");
+        command.args(["-c", script, "sh", self.program]).args(&self.options).envs(self.variables.clone());
+        command
     }
 
     /// Starts the program with pipes for all three streams. Dropping the child kills it.
     pub fn spawn(&self, args: &[&str]) -> Result<tokio::process::Child, ToolError> {
         let mut command = Command::new(self.program);
-        command.args(&self.options).args(args).kill_on_drop(true);
+        command.args(&self.options).args(args).envs(self.variables.clone()).kill_on_drop(true);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command.spawn().map_err(|cause| match cause.kind() {
             ErrorKind::NotFound => ToolError::Missing { program: self.program, homepage: self.homepage },

@@ -1,8 +1,7 @@
 //! Keeps a `kubectl port-forward` to the API open for as long as this process lives.
 
-use std::ffi::OsString;
 use std::io::{self, BufRead, BufReader};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -29,7 +28,7 @@ pub enum TunnelError {
 
 /// Forwards a free loopback port to the coordinators' API, and returns it.
 pub fn open(site: &Site, limit: Duration) -> Result<u16, TunnelError> {
-    let kubectl = Kubectl::new(&site.kube, limit).namespace(&site.namespace).tool().command_line();
+    let kubectl = Kubectl::new(&site.kube, limit).namespace(&site.namespace);
     let (started, start) = mpsc::channel();
     std::thread::spawn(move || {
         let mut port = None;
@@ -50,11 +49,11 @@ pub fn open(site: &Site, limit: Duration) -> Result<u16, TunnelError> {
 }
 
 /// Runs kubectl until it exits, and returns its last line.
-fn forward(kubectl: &[OsString], port: Option<u16>, mut opened: impl FnMut(u16)) -> io::Result<String> {
+fn forward(kubectl: &Kubectl, port: Option<u16>, mut opened: impl FnMut(u16)) -> io::Result<String> {
     let ports = format!("{}:7700", port.map(|port| port.to_string()).unwrap_or_default());
-    let mut child = Command::new("/bin/sh")
-        .args(["-c", UNTIL_INPUT_CLOSES, "sh"])
-        .args(kubectl)
+    let mut child = kubectl
+        .tool()
+        .in_shell(UNTIL_INPUT_CLOSES)
         .args(["port-forward", "--address=127.0.0.1", "--pod-running-timeout=10s", "service/tidewater", &ports])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

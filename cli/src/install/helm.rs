@@ -75,6 +75,7 @@ impl Helm {
     pub fn at(self, site: &Site) -> Self {
         let tool = self
             .tool
+            .variable("KUBECONFIG", site.kube.kubeconfig_variable())
             .option("kubeconfig", site.kube.kubeconfig.as_ref())
             .option("kube-context", site.kube.context.as_ref())
             .option("namespace", Some(&site.namespace));

@@ -1,7 +1,6 @@
 //! The Kubernetes cluster that a command works on, and what it already has of Tidewater.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -11,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::{Json, OURS, find};
 use crate::federation::{Record, Site};
-use crate::kubectl::{KubeArgs, Kubectl};
+use crate::kubectl::{KubeArgs, Kubectl, default_kubeconfigs};
 use crate::tool::ToolError;
 
 pub const REPLICA_SECRETS: [&str; 3] = ["coordinator-1", "coordinator-2", "coordinator-3"];
@@ -165,8 +164,7 @@ async fn pin(kube: &KubeArgs) -> anyhow::Result<KubeArgs> {
     } else if !known.contains(&context) {
         refuse!("there is no context {context:?}: choose one of {known:?} with --context");
     }
-    // A list of several files is no file, and stays in the environment.
-    let selected = std::env::var_os("KUBECONFIG").map(PathBuf::from).filter(|file| file.is_file());
-    let kubeconfig = kube.kubeconfig.clone().or(selected).map(std::path::absolute).transpose()?;
-    Ok(KubeArgs { context: Some(context.to_owned()), kubeconfig })
+    let search_path = if kube.search_path.is_empty() { default_kubeconfigs() } else { kube.search_path.clone() };
+    let kubeconfig = kube.kubeconfig.as_ref().map(std::path::absolute).transpose()?;
+    Ok(KubeArgs { context: Some(context.to_owned()), kubeconfig, search_path })
 }

@@ -99,7 +99,9 @@ fn is_healthy(admin: &Workstation<'_>) -> anyhow::Result<()> {
 /// Repeated commands restart nothing and keep earlier settings, even after one was killed.
 fn repeats(admin: &Workstation<'_>, install: &str) -> anyhow::Result<()> {
     let before = admin.pods()?;
-    admin.run("tidewater join --context west --price H100=2.5")?;
+    // This kubeconfig lacks the coordinators' context.
+    admin.run("kubectl --context west config view --minify --flatten > west.yaml")?;
+    admin.run("KUBECONFIG=west.yaml tidewater join --price H100=2.5")?;
     admin.run(
         r#"set -m; tidewater install --context east & command=$!
         read -rt 120 _ < <(exec kubectl --context east -n tidewater get secrets -l owner=helm,version=3 -w -o name --request-timeout 120s)

@@ -52,7 +52,7 @@ pub struct Args {
 
 impl Args {
     fn clusters(&self, global: &Global) -> anyhow::Result<Vec<KubeArgs>> {
-        let cluster = |context| KubeArgs { context, kubeconfig: self.kubeconfig.clone() };
+        let cluster = |context| KubeArgs { context, kubeconfig: self.kubeconfig.clone(), ..KubeArgs::default() };
         if !self.contexts.is_empty() {
             return Ok(self.contexts.iter().cloned().map(Some).map(cluster).collect());
         }

@@ -37,12 +37,13 @@ pub struct Tool {
     options: Vec<OsString>,
     variables: Vec<(&'static str, OsString)>,
     limit: Duration,
+    stderr: fn() -> Stdio,
 }
 
 impl Tool {
     /// Returns a program on the PATH whose calls are killed after `limit`.
     pub fn new(program: &'static str, homepage: &'static str, limit: Duration) -> Self {
-        Self { program, homepage, options: Vec::new(), variables: Vec::new(), limit }
+        Self { program, homepage, options: Vec::new(), variables: Vec::new(), limit, stderr: Stdio::piped }
     }
 
     /// Adds `--name=value` to every call. In this form, no value can be mistaken for another option.
@@ -61,6 +62,12 @@ impl Tool {
         self
     }
 
+    /// Shows the program's standard error as it is written, instead of capturing it.
+    #[cfg(feature = "server")]
+    pub fn showing_stderr(&self) -> Self {
+        Self { stderr: Stdio::inherit, ..self.clone() }
+    }
+
     /// Returns a shell that runs `script`, with the program and its shared options as arguments.
     pub fn in_shell(&self, script: &str) -> std::process::Command {
         let mut command = std::process::Command::new("/bin/sh");
@@ -68,11 +75,11 @@ impl Tool {
         command
     }
 
-    /// Starts the program with pipes for all three streams. Dropping the child kills it.
+    /// Starts the program with pipes for its streams. Dropping the child kills it.
     pub fn spawn(&self, args: &[&str]) -> Result<tokio::process::Child, ToolError> {
         let mut command = Command::new(self.program);
         command.args(&self.options).args(args).envs(self.variables.clone()).kill_on_drop(true);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr((self.stderr)());
         command.spawn().map_err(|cause| match cause.kind() {
             ErrorKind::NotFound => ToolError::Missing { program: self.program, homepage: self.homepage },
             _ => ToolError::Io { program: self.program, cause },

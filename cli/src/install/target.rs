@@ -40,7 +40,8 @@ impl Target {
     pub async fn read(kube: &KubeArgs, namespace: Option<&str>, record: &Record) -> anyhow::Result<Self> {
         let kube = pin(kube).await?;
         let cluster = Kubectl::new(&kube, LIMIT);
-        let version: Value = serde_json::from_str(&cluster.raw("/version").await?)?;
+        // At the first request, a credential plugin may print a device code and wait for the user.
+        let version: Value = cluster.tool().showing_stderr().json(&["get", "--raw=/version"], &[]).await?;
         let system: Value = serde_json::from_str(&cluster.raw("/api/v1/namespaces/kube-system").await?)?;
         let uid = system.text("metadata.uid").to_owned();
         let kinds = "statefulsets.apps,deployments.apps,daemonsets.apps,services,persistentvolumeclaims";

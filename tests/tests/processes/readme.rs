@@ -47,6 +47,12 @@ fn fails_early(admin: &Workstation<'_>) -> anyhow::Result<()> {
     admin.fails("PATH=../bin tidewater install --context east", "`helm` is not on the PATH")?;
     admin.fails("tidewater install --context north", "there is no context")?;
     admin.fails("tidewater install --context west", "no default storage class")?;
+    // This wrapper stands in for a credential plugin.
+    admin.fails(
+        r#"mkdir prompting; printf '#!/bin/sh\necho enter the code >&2; exec ../bin/kubectl "$@"' > prompting/kubectl
+        chmod +x prompting/kubectl; PATH=prompting:$PATH tidewater join --context west"#,
+        "enter the code",
+    )?;
     admin.fails("tidewater join --context west --region us", "run `tidewater install` first")?;
     admin.run("tidewater install --context east --dry-run > manifest; grep -q 'kind: StatefulSet' manifest")?;
     ensure!(!admin.test_env.path(FEDERATION).join("ca").exists(), "a CA was created");

@@ -122,7 +122,9 @@ fn repeats(admin: &Workstation<'_>, install: &str) -> anyhow::Result<()> {
 
 fn refuses_mistakes(admin: &Workstation<'_>) -> anyhow::Result<()> {
     admin.run(&format!("tidewater identity --ca other/ca --replica 1; cp -r ../{FEDERATION} copy; rm copy/*.json"))?;
+    admin.run("kubectl --context west create namespace team")?;
     for (command, reason) in [
+        ("join --context west --set node.namespace=team", "would admit everybody's privileged pods"),
         ("install --context east --dir lost", "already belongs to a federation"),
         ("join --context west --dir other", "belongs to another federation"),
         ("join --context west --name south", "has already joined as west"),

@@ -55,9 +55,21 @@ pub async fn losses(target: &Target, rendered: &[Value]) -> anyhow::Result<Vec<S
                 found.push("has no NetworkPolicy".into());
             }
         }
+        if kind == "Namespace" && loses_pod_security(live) {
+            found.push("would admit everybody's privileged pods: choose a new node.namespace".into());
+        }
         losses.extend(found.iter().map(|loss| format!("{kind}/{name} {loss}")));
     }
     Ok(losses)
+}
+
+/// Returns true if making this the node role's namespace would lift the restrictions of its other users.
+fn loses_pod_security(namespace: &Value) -> bool {
+    match namespace.at("metadata.labels").get("pod-security.kubernetes.io/enforce") {
+        Some(level) => level != "privileged",
+        // Users create the default one in advance, for a pull Secret.
+        None => namespace.name() != "tidewater-nodes",
+    }
 }
 
 /// Updates existing objects in place and marks them as the release's. Helm's `--take-ownership` would merge them

@@ -33,6 +33,13 @@ pub fn services(objects: &[Value]) -> Vec<&Value> {
     (1..=3).map_while(|id| super::find(objects, "Service", &format!("coordinator-{id}-outside"))).collect()
 }
 
+/// Returns true if agents may be using these load balancers. No new member can while one lacks an address, as happens
+/// when a pool of addresses runs out.
+pub fn keeps_load_balancers(services: &[&Value], may_have_members: bool) -> bool {
+    let working = services.iter().filter(|service| address(service).is_some()).count();
+    working > 0 && (may_have_members || working == services.len())
+}
+
 /// Waits for the addresses of the coordinators' load balancers.
 pub async fn of_load_balancers(site: &Site, limit: Duration, out: &Out) -> anyhow::Result<Vec<String>> {
     let kubectl = Kubectl::new(&site.kube, LIMIT).namespace(&site.namespace);
@@ -77,6 +84,16 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn unused_partial_load_balancers_are_replaced() {
+        let working = json!({"status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}}});
+        let pending = json!({});
+        assert!(!keeps_load_balancers(&[&working, &pending, &pending], false));
+        assert!(keeps_load_balancers(&[&working, &pending, &pending], true));
+        assert!(keeps_load_balancers(&[&working], false));
+        assert!(!keeps_load_balancers(&[&pending], true));
+    }
 
     #[test]
     fn load_balancers_have_names_or_ips() {

@@ -213,10 +213,10 @@ fn choose_addresses(session: &Session<'_>, args: &Args, base: &mut Value, given:
         let port: u16 = address.rsplit(':').next()?.parse().ok()?;
         (30_000..=32_767).contains(&port).then(|| json!({"nodePort": port}))
     };
-    // Agents may be using a load balancer that works.
-    let is_working = |service: &&Value| !service.items("status.loadBalancer.ingress").is_empty();
+    let has_others = session.record.clusters.values().any(|member| member.site.uid != session.target.site.uid);
+    let may_have_members = has_others || session.record.adopted || !session.is_home();
     if let Some(ports) = addresses.iter().map(node_port).collect::<Option<Vec<_>>>()
-        && !addresses::services(&session.target.objects).iter().any(is_working)
+        && !addresses::keeps_load_balancers(&addresses::services(&session.target.objects), may_have_members)
     {
         values::set(base, "coordinator.outside", json!({"enabled": true, "type": "NodePort", "perReplica": ports}));
     }

@@ -80,11 +80,14 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
     let identity = Identity::Cluster(name.clone());
     let client = session.client(global)?;
     let status = membership::status(&client, &name).await?;
-    if membership::is_taken(&session, &name, status.as_ref()) && !(args.replace_lost && status.is_none()) {
+    // Admitting the name again also admits the lost cluster, should it return with a valid key.
+    let replaces =
+        args.replace_lost && status.is_none() && membership::revoked_at(&session, &client, &identity).await?.is_some();
+    if membership::is_taken(&session, &name, status.as_ref()) && !replaces {
         refuse!(
             "another Kubernetes cluster has joined as {name}, and two with one name could run jobs twice: choose \
              another with --name. If that cluster is gone for good, run `tidewater cluster remove {name} \
-             --lost-for-good`, and then add --replace-lost"
+             --lost-for-good` and `tidewater revoke --cluster {name}`, and then add --replace-lost --new-key"
         );
     }
     if !args.new_key {

@@ -60,18 +60,23 @@ pub async fn status(client: &Client, name: &ClusterName) -> Result<Option<Cluste
 /// Refuses a revoked key. A new certificate would make it valid again, and a routine run must not hand a new key to
 /// a cluster that was locked out.
 pub async fn check_not_revoked(session: &Session<'_>, client: &Client, identity: &Identity) -> anyhow::Result<()> {
+    if let Some(time) = revoked_at(session, client, identity).await? {
+        refuse!("this cluster's key was revoked at {time}: once it is safe again, add --new-key");
+    }
+    Ok(())
+}
+
+/// Returns when the current key of an identity was revoked, if it was.
+pub async fn revoked_at(session: &Session<'_>, client: &Client, identity: &Identity) -> anyhow::Result<Option<String>> {
     let own = keys::holder(&keys::read(&session.directory, identity)?);
     let issued = own.or_else(|| keys::holder(&session.target.secret(AGENT_SECRET)?)).map(|holder| holder.issued);
     for revocation in client.revocations().await?.revocations {
         let revoked = UnixMs::from(humantime::parse_rfc3339(&revocation.revoked_at)?);
         if revocation.identity == identity.to_string() && issued.is_none_or(|issued| issued <= revoked) {
-            refuse!(
-                "this cluster's key was revoked at {}: once it is safe again, add --new-key",
-                revocation.revoked_at
-            );
+            return Ok(Some(revocation.revoked_at));
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 /// Waits until the coordinators get capacity from the agent that runs now, rather than from its predecessor.

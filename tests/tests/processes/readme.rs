@@ -200,7 +200,16 @@ fn restores(admin: &Workstation<'_>) -> anyhow::Result<()> {
 }
 
 fn uninstalls(admin: &Workstation<'_>) -> anyhow::Result<()> {
+    // In this copy of the directory, west is another Kubernetes cluster.
+    admin.run(&format!(
+        r#"cp -r ../{FEDERATION} earlier
+        uid=$(kubectl --context west get namespace kube-system -o 'jsonpath={{.metadata.uid}}')
+        sed -i "s/$uid/lost/" earlier/federation.json"#
+    ))?;
     admin.run(&commands("uninstall.md", "## One cluster")?)?;
+    let replace = "tidewater join --context west --region us --dir earlier --replace-lost --new-key --dry-run";
+    admin.fails(replace, "tidewater revoke --cluster west")?;
+    admin.output(&format!("tidewater revoke --cluster west; {replace}"))?;
     admin.fails("tidewater join --context west --name east", "another Kubernetes cluster has joined as east")?;
     admin.fails("tidewater revoke --cluster west; tidewater join --context west", "key was revoked")?;
     admin.run("kubectl config set-context arn:aws:eks:x:1:cluster/west --cluster west --user west")?;

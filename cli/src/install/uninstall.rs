@@ -8,7 +8,7 @@ use tidewater_client::Client;
 
 use super::options::Selection;
 use super::session::{DefaultCluster, Session};
-use super::target::{ACCESS_SECRET, AGENT_SECRET, REPLICA_SECRETS};
+use super::target::{ACCESS_SECRET, AGENT_SECRET, REPLICA_SECRETS, Target};
 use super::{Json, adopt, rollout, values};
 use crate::args::Global;
 use crate::kubectl::KubeArgs;
@@ -119,6 +119,17 @@ async fn check(
         refuse!("{busy}");
     }
     let is_installed = session.release.as_ref().is_some_and(|release| release.last.status != "uninstalling");
+    if session.is_home() && !args.keep_coordinators {
+        check_hub(target).await?;
+    }
+    // Without coordinators to ask, the record tells who still depends on their data.
+    if session.is_home()
+        && !is_installed
+        && args.delete_data
+        && let Some((name, _)) = record.clusters.iter().find(|(_, other)| other.site.uid != site.uid)
+    {
+        refuse!("{name} was not uninstalled, and may run jobs that only these disks know of: if not, add --force");
+    }
     // Only a first installation that never came up has nothing to ask about.
     let may_have_run = record.version.is_some() || record.adopted;
     if !may_have_run || !(if session.is_home() { is_installed } else { member.is_some() }) {
@@ -140,6 +151,20 @@ async fn check(
         );
     }
     Ok(Some(client))
+}
+
+/// Refuses to leave an APIService without its server.
+async fn check_hub(target: &Target) -> anyhow::Result<()> {
+    const NAME: &str = "v1.tidewater.dev";
+    let api: Option<Value> = target.cluster.get("apiservice", NAME).await?;
+    if api.is_some_and(|api| api.text("spec.service.namespace") == target.site.namespace) {
+        refuse!(
+            "{} is a hub, and could delete no namespace without the coordinators: first run `kubectl delete \
+             apiservice {NAME}` there",
+            target.site
+        );
+    }
+    Ok(())
 }
 
 /// Returns the values with the member's roles off. Their settings stay for a later `join`.

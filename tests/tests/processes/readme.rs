@@ -214,7 +214,18 @@ fn uninstalls(admin: &Workstation<'_>) -> anyhow::Result<()> {
     admin.fails("tidewater revoke --cluster west; tidewater join --context west", "key was revoked")?;
     admin.run("kubectl config set-context arn:aws:eks:x:1:cluster/west --cluster west --user west")?;
     admin.fails("tidewater join --context arn:aws:eks:x:1:cluster/west", "choose one with --name")?;
+    let hub = json!({
+        "apiVersion": "apiregistration.k8s.io/v1", "kind": "APIService", "metadata": {"name": "v1.tidewater.dev"},
+        "spec": {
+            "group": "tidewater.dev", "version": "v1", "groupPriorityMinimum": 1000, "versionPriority": 10,
+            "service": {"namespace": NAMESPACE, "name": "absent"},
+        },
+    });
+    admin.kubectls[0].give(&["create", "-f", "-"], &[hub])?;
+    admin.fails("tidewater uninstall --context east", "is a hub")?;
+    admin.run("kubectl --context east delete apiservice v1.tidewater.dev")?;
     admin.run(&commands("uninstall.md", "## The coordinators")?)?;
+    admin.fails("tidewater uninstall --context east --delete-data --dir earlier", "west was not uninstalled")?;
     wait_for("the end of all pods", TIMEOUT, || Ok(admin.pods()?.is_empty().then_some(())))?;
 
     // The data is still there, also after an installation with a mistake.

@@ -187,3 +187,13 @@ fn unpack(files: &[(&str, &str)]) -> anyhow::Result<TempDir> {
 fn utf8(path: &Path) -> anyhow::Result<&str> {
     path.to_str().context("TMPDIR is not valid UTF-8")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn file_modes_are_octal() {
+        assert_eq!(parse("defaultMode: 0440").unwrap(), [json!({"defaultMode": 0o440})]);
+    }
+}

@@ -23,7 +23,8 @@ pub async fn check(target: &Target, storage: &Value, before: &Value, replicas: u
         let (class, size) = of(set);
         refuse!(
             "the disks in {site} have the class {class:?} and the size {size}, which Kubernetes can't change in a \
-             StatefulSet: resize the claims themselves, or start over with `tidewater uninstall --delete-data`"
+             StatefulSet: see docs/tasks/configure.md#storage. If they never held data, start over with \
+             `tidewater uninstall --delete-data`"
         );
     }
     let missing = replicas.saturating_sub(target.disks().len());

@@ -75,6 +75,7 @@ impl Helm {
     pub fn at(self, site: &Site) -> Self {
         let tool = self
             .tool
+            .variable("KUBECONFIG", site.kube.kubeconfig_variable())
             .option("kubeconfig", site.kube.kubeconfig.as_ref())
             .option("kube-context", site.kube.context.as_ref())
             .option("namespace", Some(&site.namespace));
@@ -185,4 +186,14 @@ fn unpack(files: &[(&str, &str)]) -> anyhow::Result<TempDir> {
 
 fn utf8(path: &Path) -> anyhow::Result<&str> {
     path.to_str().context("TMPDIR is not valid UTF-8")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn file_modes_are_octal() {
+        assert_eq!(parse("defaultMode: 0440").unwrap(), [json!({"defaultMode": 0o440})]);
+    }
 }

@@ -47,6 +47,12 @@ fn fails_early(admin: &Workstation<'_>) -> anyhow::Result<()> {
     admin.fails("PATH=../bin tidewater install --context east", "`helm` is not on the PATH")?;
     admin.fails("tidewater install --context north", "there is no context")?;
     admin.fails("tidewater install --context west", "no default storage class")?;
+    // This wrapper stands in for a credential plugin.
+    admin.fails(
+        r#"mkdir prompting; printf '#!/bin/sh\necho enter the code >&2; exec ../bin/kubectl "$@"' > prompting/kubectl
+        chmod +x prompting/kubectl; PATH=prompting:$PATH tidewater join --context west"#,
+        "enter the code",
+    )?;
     admin.fails("tidewater join --context west --region us", "run `tidewater install` first")?;
     admin.run("tidewater install --context east --dry-run > manifest; grep -q 'kind: StatefulSet' manifest")?;
     ensure!(!admin.test_env.path(FEDERATION).join("ca").exists(), "a CA was created");
@@ -99,7 +105,9 @@ fn is_healthy(admin: &Workstation<'_>) -> anyhow::Result<()> {
 /// Repeated commands restart nothing and keep earlier settings, even after one was killed.
 fn repeats(admin: &Workstation<'_>, install: &str) -> anyhow::Result<()> {
     let before = admin.pods()?;
-    admin.run("tidewater join --context west --price H100=2.5")?;
+    // This kubeconfig lacks the coordinators' context.
+    admin.run("kubectl --context west config view --minify --flatten > west.yaml")?;
+    admin.run("KUBECONFIG=west.yaml tidewater join --price H100=2.5")?;
     admin.run(
         r#"set -m; tidewater install --context east & command=$!
         read -rt 120 _ < <(exec kubectl --context east -n tidewater get secrets -l owner=helm,version=3 -w -o name --request-timeout 120s)
@@ -114,7 +122,9 @@ fn repeats(admin: &Workstation<'_>, install: &str) -> anyhow::Result<()> {
 
 fn refuses_mistakes(admin: &Workstation<'_>) -> anyhow::Result<()> {
     admin.run(&format!("tidewater identity --ca other/ca --replica 1; cp -r ../{FEDERATION} copy; rm copy/*.json"))?;
+    admin.run("kubectl --context west create namespace team")?;
     for (command, reason) in [
+        ("join --context west --set node.namespace=team", "would admit everybody's privileged pods"),
         ("install --context east --dir lost", "already belongs to a federation"),
         ("join --context west --dir other", "belongs to another federation"),
         ("join --context west --name south", "has already joined as west"),
@@ -190,12 +200,32 @@ fn restores(admin: &Workstation<'_>) -> anyhow::Result<()> {
 }
 
 fn uninstalls(admin: &Workstation<'_>) -> anyhow::Result<()> {
+    // In this copy of the directory, west is another Kubernetes cluster.
+    admin.run(&format!(
+        r#"cp -r ../{FEDERATION} earlier
+        uid=$(kubectl --context west get namespace kube-system -o 'jsonpath={{.metadata.uid}}')
+        sed -i "s/$uid/lost/" earlier/federation.json"#
+    ))?;
     admin.run(&commands("uninstall.md", "## One cluster")?)?;
+    let replace = "tidewater join --context west --region us --dir earlier --replace-lost --new-key --dry-run";
+    admin.fails(replace, "tidewater revoke --cluster west")?;
+    admin.output(&format!("tidewater revoke --cluster west; {replace}"))?;
     admin.fails("tidewater join --context west --name east", "another Kubernetes cluster has joined as east")?;
     admin.fails("tidewater revoke --cluster west; tidewater join --context west", "key was revoked")?;
     admin.run("kubectl config set-context arn:aws:eks:x:1:cluster/west --cluster west --user west")?;
     admin.fails("tidewater join --context arn:aws:eks:x:1:cluster/west", "choose one with --name")?;
+    let hub = json!({
+        "apiVersion": "apiregistration.k8s.io/v1", "kind": "APIService", "metadata": {"name": "v1.tidewater.dev"},
+        "spec": {
+            "group": "tidewater.dev", "version": "v1", "groupPriorityMinimum": 1000, "versionPriority": 10,
+            "service": {"namespace": NAMESPACE, "name": "absent"},
+        },
+    });
+    admin.kubectls[0].give(&["create", "-f", "-"], &[hub])?;
+    admin.fails("tidewater uninstall --context east", "is a hub")?;
+    admin.run("kubectl --context east delete apiservice v1.tidewater.dev")?;
     admin.run(&commands("uninstall.md", "## The coordinators")?)?;
+    admin.fails("tidewater uninstall --context east --delete-data --dir earlier", "west was not uninstalled")?;
     wait_for("the end of all pods", TIMEOUT, || Ok(admin.pods()?.is_empty().then_some(())))?;
 
     // The data is still there, also after an installation with a mistake.

@@ -58,7 +58,7 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
                 return Err(Failure::input("nodes can't be watched: leave --watch out").into());
             }
             let [cluster] = rest else {
-                let say = "name a cluster: `get nodes CLUSTER` (`tidewater clusters` lists them)";
+                let say = "name a cluster: `get nodes CLUSTER`, or list all with `tidewater nodes`";
                 return Err(Failure::input(say).into());
             };
             let cluster = cluster.parse().map_err(|e| Failure::input(format!("{e}")))?;

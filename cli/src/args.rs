@@ -180,6 +180,7 @@ pub const GROUPS: &[(&str, &[&str])] = &[
             "whatif",
             "clusters",
             "cluster",
+            "nodes",
             "pools",
             "pool",
             "data",

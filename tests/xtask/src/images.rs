@@ -66,7 +66,8 @@ mod tests {
             for entry in fs::read_dir(&folder).expect("a folder") {
                 let path = entry.expect("an entry").path();
                 if path.is_dir() {
-                    folders.push(path);
+                    // The other folders are rendered from the chart's templates.
+                    folders.extend((!path.ends_with("chart")).then_some(path));
                     continue;
                 }
                 let text = fs::read_to_string(&path).expect("text");

@@ -78,7 +78,28 @@ pub(super) fn is_denied_admission(message: &str) -> bool {
     let is_authorization = message.contains("User \"") && message.contains("\" cannot ");
     let by_policy =
         ["violates PodSecurity", "denied the request", "denied request"].iter().any(|text| message.contains(text));
-    by_policy || (message.contains("is forbidden: ") && !is_authorization)
+    by_policy || (message.contains("is forbidden: ") && !is_authorization && !is_failed_admission(message))
+}
+
+/// Returns true if an admission plugin could not judge the object. Plugins report their own failed requests and cold
+/// caches with status 403 too.
+pub(super) fn is_failed_admission(message: &str) -> bool {
+    const SYMPTOMS: [&str; 13] = [
+        "not yet ready to handle request",
+        "caches not synchronized",
+        "there was an error enforcing limit ranges",
+        "the server was unable to",
+        "the server is currently unable to",
+        "the server has received too many requests",
+        "an error on the server",
+        "Internal error occurred",
+        "Timeout: ",
+        "context deadline exceeded",
+        "storage is (re)initializing",
+        "etcdserver: ",
+        "Get \"https://",
+    ];
+    SYMPTOMS.iter().any(|symptom| message.contains(symptom))
 }
 
 /// Returns true if a kubelet ended a pod because of a limit in the pod's own manifest.

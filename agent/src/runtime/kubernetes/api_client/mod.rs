@@ -14,7 +14,7 @@ use protocol::errors::FailureClass;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use super::failure::{is_denied_admission, names_missing_object};
+use super::failure::{is_denied_admission, is_failed_admission, names_missing_object};
 use super::kinds::Kind;
 use crate::kube::{with_causes, with_retry_after};
 use request_limit::{RequestLimit, RequestPermit};
@@ -75,6 +75,7 @@ impl RequestError {
             }
             403 if names_missing_object(&status.message) => ErrorKind::MissingObject,
             403 if is_denied_admission(&status.message) => ErrorKind::Permanent(FailureClass::User),
+            403 if is_failed_admission(&status.message) => ErrorKind::Transient,
             403 => ErrorKind::TransientAtStart(FailureClass::Infrastructure),
             404 => ErrorKind::TransientAtStart(FailureClass::Infrastructure),
             _ => ErrorKind::Permanent(FailureClass::User),

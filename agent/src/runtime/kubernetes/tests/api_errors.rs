@@ -63,3 +63,16 @@ async fn send_waits_for_retry_after_before_failing() {
     assert!(api.send(client.request_text(request)).await.is_err());
     assert!(sent.elapsed() >= Duration::from_secs(1));
 }
+
+#[test]
+fn failed_admission_plugin_is_retried() {
+    for cause in [
+        "the server was unable to return a response in the time allotted, but may still be processing the request",
+        "not yet ready to handle request",
+        "error looking up service account team/train: etcdserver: leader changed",
+    ] {
+        assert_eq!(forbidden(cause, Value::Null), ErrorKind::Transient, "{cause}");
+    }
+    let denied = "admission webhook \"policy\" denied the request: activeTimeout: must be set";
+    assert_eq!(forbidden(denied, Value::Null), ErrorKind::Permanent(FailureClass::User));
+}

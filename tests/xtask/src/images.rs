@@ -70,7 +70,7 @@ mod tests {
                     folders.extend((!path.ends_with("chart")).then_some(path));
                     continue;
                 }
-                let text = fs::read_to_string(&path).expect("text");
+                let text = fs::read_to_string(&path).expect("text").replace('"', "");
                 let names = |line: &str| {
                     let names = line.strip_prefix("image: ").or_else(|| line.strip_prefix("- --guard-image="))?;
                     Some(names.to_owned())

@@ -93,9 +93,11 @@ fn is_healthy(admin: &Workstation<'_>) -> anyhow::Result<()> {
     let healthy = wait_for("a report without problems", TIMEOUT, || {
         let doctor = "tidewater doctor --context east --context west --request-timeout 2m -o json || true";
         report = serde_json::from_str(&admin.output(doctor)?)?;
-        // The coordinators' disks are folders of this machine, which may well be full.
-        let is_harmless =
-            |found: &Value| found["severity"] == "note" || found["problem"].to_string().contains("% full");
+        // The coordinators' disks are folders of this machine, which may well be full, and KubeRay is one of its processes.
+        let expected = ["% full", "no Deployment runs KubeRay"];
+        let is_harmless = |found: &Value| {
+            found["severity"] == "note" || expected.iter().any(|text| found["problem"].to_string().contains(text))
+        };
         let is_complete = report["notChecked"].as_array().into_iter().flatten().all(|check| check["failed"] != true);
         Ok((is_complete && report["findings"].as_array().context("no findings")?.iter().all(is_harmless)).then_some(()))
     });

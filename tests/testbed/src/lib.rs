@@ -23,7 +23,7 @@ pub mod process;
 pub use build::{Binaries, BuildError, Tool};
 pub use cargo::cargo;
 pub use client::{ServerAccess, connect, drivers_may_make_executors, make_namespace, server_access};
-pub use control_plane::{Component, ControlPlane, Settings, StartError, free_port};
+pub use control_plane::{Component, ControlPlane, Operator, Settings, StartError, free_port};
 pub use fake::{FakeNodes, NodeShape};
 pub use images::{Image, ImageError, Images};
 pub use node::{MissingPrerequisite, NodeError, NodeSettings};

@@ -25,7 +25,7 @@ fn copy_from(
     progress: Progress,
 ) -> Result<bool, BuildError> {
     let Some(arguments) = asks_for_version(tool) else { return Ok(false) };
-    let (_, version) = tool.module().root();
+    let (_, version) = tool.origin();
     let fits = |place: &PathBuf| place.is_file() && tells(place, arguments, version);
     let Some(place) = folders.find_map(|folder| Some(folder.join(tool.name())).filter(fits)) else { return Ok(false) };
     let folder = to.parent().unwrap_or(to);
@@ -43,7 +43,7 @@ fn asks_for_version(tool: Tool) -> Option<&'static [&'static str]> {
         Tool::Kubectl => Some(&["version", "--client"]),
         Tool::Etcd | Tool::Kwok | Tool::ApiServer | Tool::ControllerManager | Tool::Scheduler => Some(&["--version"]),
         Tool::Kubelet | Tool::KubeProxy => Some(&["--version"]),
-        Tool::CoreDns | Tool::KubeRay | Tool::SparkOperator | Tool::DevicePlugin => None,
+        _ => None,
     }
 }
 
@@ -73,7 +73,7 @@ mod tests {
     fn installed_tool_must_match_pinned_version() {
         let dir = tempfile::tempdir().expect("a folder");
         let (old, new, to) = (dir.path().join("old"), dir.path().join("new"), dir.path().join("cache/key/kubelet"));
-        let (_, version) = Tool::Kubelet.module().root();
+        let (_, version) = Tool::Kubelet.origin();
         program(&old, "kubelet", "Kubernetes v1.34.30");
         let take = |tool| copy_from([old.clone(), new.clone()].into_iter(), tool, &to, &|_| {}).expect("no failure");
         assert!(!take(Tool::Kubelet) && !to.exists());

@@ -6,10 +6,12 @@
 //! of its folder. Modules are downloaded according to the user's Go settings. This module writes to
 //! the cache and runs `go`.
 
-mod crds;
 mod go_errors;
 mod installed;
+mod kustomize;
+mod manifests;
 mod recipes;
+mod tool;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
@@ -18,7 +20,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-pub use recipes::Tool;
+pub(crate) use manifests::Manifests;
+pub use tool::Tool;
 
 use crate::folders::folder_of_user;
 use crate::process::{self, Lifetime};
@@ -143,7 +146,17 @@ impl Binaries {
 
     /// Returns the custom resource definitions for this program.
     pub fn custom_resources(&self, tool: Tool) -> Result<Vec<serde_json::Value>, BuildError> {
-        crds::provide(&self.cache, tool)
+        Ok(self.manifests(tool)?.definitions)
+    }
+
+    /// Returns the ClusterTrainingRuntimes that come with Kubeflow Trainer. No control plane has
+    /// them until a test creates them.
+    pub fn training_runtimes(&self) -> Result<Vec<serde_json::Value>, BuildError> {
+        manifests::training_runtimes(&self.cache)
+    }
+
+    pub(crate) fn manifests(&self, tool: Tool) -> Result<Manifests, BuildError> {
+        manifests::provide(&self.cache, tool)
     }
 
     /// Returns the custom resource definitions of the Ray and Spark operators, for an API server
@@ -234,14 +247,16 @@ fn build(cache: &Path, tool: Tool, path: &Path, progress: Progress) -> Result<()
     Ok(())
 }
 
-/// Writes the module's files, since Go builds in a folder that has them. The lock prevents others
-/// from reading incomplete files.
+/// Writes the module's files, since Go builds in a folder that has them. Correct files stay
+/// untouched, because a build of another program may be reading them.
 fn write_module(folder: &Path, module: &Module) -> Result<(), BuildError> {
     let place = folder.join("module");
-    fs::create_dir_all(&place).map_err(unusable(&place))?;
-    for (name, text) in [("go.mod", module.go_mod), ("go.sum", module.go_sum), module.source] {
+    for (name, text) in [("go.mod", module.go_mod), ("go.sum", module.go_sum)].iter().chain(module.sources) {
         let file = place.join(name);
-        fs::write(&file, text).map_err(unusable(&file))?;
+        if !fs::read_to_string(&file).is_ok_and(|found| found == *text) {
+            fs::create_dir_all(file.parent().unwrap_or(&place)).map_err(unusable(&place))?;
+            fs::write(&file, text).map_err(unusable(&file))?;
+        }
     }
     Ok(())
 }

@@ -3,70 +3,9 @@
 
 use ring::digest::{Context, SHA256};
 
-/// A program of the test bed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Tool {
-    /// The API server's store.
-    Etcd,
-    /// `kube-apiserver`.
-    ApiServer,
-    /// `kube-controller-manager`.
-    ControllerManager,
-    /// `kube-scheduler`.
-    Scheduler,
-    /// `kubectl`, for manual use.
-    Kubectl,
-    /// The simulator of fake nodes' kubelets.
-    Kwok,
-    /// The `kubelet` of a real node.
-    Kubelet,
-    /// `kube-proxy`.
-    KubeProxy,
-    /// The cluster's DNS server.
-    CoreDns,
-    /// The operator that runs RayJobs.
-    KubeRay,
-    /// The operator that runs SparkApplications.
-    SparkOperator,
-    /// NVIDIA's device plugin, which reports GPUs to a kubelet and passes them to containers.
-    DevicePlugin,
-}
+use super::Tool;
 
 impl Tool {
-    /// All programs.
-    pub const ALL: [Tool; 12] = [
-        Tool::Etcd,
-        Tool::ApiServer,
-        Tool::ControllerManager,
-        Tool::Scheduler,
-        Tool::Kubectl,
-        Tool::Kwok,
-        Tool::Kubelet,
-        Tool::KubeProxy,
-        Tool::CoreDns,
-        Tool::KubeRay,
-        Tool::SparkOperator,
-        Tool::DevicePlugin,
-    ];
-
-    /// Returns the program's file name.
-    pub fn name(self) -> &'static str {
-        match self {
-            Tool::Etcd => "etcd",
-            Tool::ApiServer => "kube-apiserver",
-            Tool::ControllerManager => "kube-controller-manager",
-            Tool::Scheduler => "kube-scheduler",
-            Tool::Kubectl => "kubectl",
-            Tool::Kwok => "kwok",
-            Tool::Kubelet => "kubelet",
-            Tool::KubeProxy => "kube-proxy",
-            Tool::CoreDns => "coredns",
-            Tool::KubeRay => "kuberay-operator",
-            Tool::SparkOperator => "spark-operator",
-            Tool::DevicePlugin => "nvidia-device-plugin",
-        }
-    }
-
     /// Returns its Go package.
     pub(super) fn package(self) -> &'static str {
         match self {
@@ -85,6 +24,14 @@ impl Tool {
             Tool::KubeRay => "github.com/ray-project/kuberay/ray-operator",
             Tool::SparkOperator => "github.com/kubeflow/spark-operator/v2/cmd/operator",
             Tool::DevicePlugin => "github.com/NVIDIA/k8s-device-plugin/cmd/nvidia-device-plugin",
+            Tool::TrainingOperator => "./training",
+            Tool::JobSet => "sigs.k8s.io/jobset",
+            Tool::LeaderWorkerSet => "sigs.k8s.io/lws/cmd",
+            Tool::MpiOperator => "./mpi",
+            Tool::Trainer => "github.com/kubeflow/trainer/v2/cmd/trainer-controller-manager",
+            Tool::VolcanoWebhooks => "volcano.sh/volcano/cmd/webhook-manager",
+            Tool::VolcanoControllers => "volcano.sh/volcano/cmd/controller-manager",
+            Tool::VolcanoScheduler => "volcano.sh/volcano/cmd/scheduler",
         }
     }
 
@@ -98,7 +45,23 @@ impl Tool {
             Tool::KubeRay => &KUBERAY,
             Tool::SparkOperator => &SPARK_OPERATOR,
             Tool::DevicePlugin => &DEVICE_PLUGIN,
+            Tool::TrainingOperator | Tool::JobSet | Tool::LeaderWorkerSet => &OPERATORS,
+            Tool::MpiOperator | Tool::Trainer => &OPERATORS,
+            Tool::VolcanoWebhooks | Tool::VolcanoControllers | Tool::VolcanoScheduler => &VOLCANO,
         }
+    }
+
+    /// Returns the path and pinned version of the module that has the program's code.
+    pub(super) fn origin(self) -> (&'static str, &'static str) {
+        let package = match self {
+            Tool::CoreDns => "github.com/coredns/coredns",
+            Tool::TrainingOperator => "github.com/kubeflow/training-operator",
+            Tool::MpiOperator => "github.com/kubeflow/mpi-operator",
+            _ => self.package(),
+        };
+        let lines = self.module().go_mod.lines().filter(|line| !line.contains("=>") && !line.ends_with("// indirect"));
+        let mut required = lines.filter_map(|line| line.trim_start_matches("require ").trim().split_once(' '));
+        required.find(|(path, _)| format!("{package}/").starts_with(&format!("{path}/"))).unwrap_or(("", ""))
     }
 }
 
@@ -108,9 +71,9 @@ pub(super) struct Module {
     pub name: &'static str,
     pub go_mod: &'static str,
     pub go_sum: &'static str,
-    /// The name and content of its only source file: `tools.go` refers to packages of other
-    /// modules, and `main.go` is a program.
-    pub source: (&'static str, &'static str),
+    /// The paths and contents of its source files: `tools.go` refers to packages of other modules,
+    /// and each `main.go` is a program.
+    pub sources: &'static [(&'static str, &'static str)],
     /// Linker flags. They set the version as Kubernetes' own build does; without them the programs
     /// report v0.0.0.
     linker: &'static str,
@@ -122,12 +85,12 @@ macro_rules! module {
     ($name:literal, $linker:expr) => {
         module!($name, $linker, "tools.go")
     };
-    ($name:literal, $linker:expr, $source:literal) => {
+    ($name:literal, $linker:expr, $($source:literal),+) => {
         Module {
             name: $name,
             go_mod: include_str!(concat!("../../go/", $name, "/go.mod")),
             go_sum: include_str!(concat!("../../go/", $name, "/go.sum")),
-            source: ($source, include_str!(concat!("../../go/", $name, "/", $source))),
+            sources: &[$(($source, include_str!(concat!("../../go/", $name, "/", $source)))),+],
             linker: $linker,
             c: None,
         }
@@ -139,6 +102,8 @@ static KWOK: Module = module!("kwok", "-s -w -X sigs.k8s.io/kwok/pkg/consts.Vers
 static COREDNS: Module = module!("coredns", "-s -w", "main.go");
 static KUBERAY: Module = module!("kuberay", "-s -w");
 static SPARK_OPERATOR: Module = module!("spark-operator", "-s -w");
+static OPERATORS: Module = module!("operators", "-s -w", "tools.go", "training/main.go", "mpi/main.go");
+static VOLCANO: Module = module!("volcano", "-s -w");
 /// NVML functions are resolved when they are called, from whichever library is loaded then.
 static DEVICE_PLUGIN: Module = Module {
     c: Some("-Wl,--unresolved-symbols=ignore-in-object-files -Wl,-z,lazy"),
@@ -170,8 +135,8 @@ impl Module {
     pub(super) fn key(&self) -> String {
         let mut hash = Context::new(&SHA256);
         // A source file that only refers to packages doesn't affect the programs.
-        let program = Some(self.source.1).filter(|_| self.source.0 == "main.go");
-        let parts = [self.go_mod, self.go_sum, std::env::consts::ARCH].into_iter().chain(self.flags()).chain(program);
+        let programs = self.sources.iter().filter(|(path, _)| path.ends_with("main.go")).map(|(_, text)| *text);
+        let parts = [self.go_mod, self.go_sum, std::env::consts::ARCH].into_iter().chain(self.flags()).chain(programs);
         let parts = parts.chain(self.c);
         for part in parts {
             hash.update(&(part.len() as u64).to_le_bytes());
@@ -180,12 +145,6 @@ impl Module {
         let digest = hash.finish();
         let hex: String = digest.as_ref().iter().take(8).map(|byte| format!("{byte:02x}")).collect();
         format!("{}-{hex}", self.name)
-    }
-
-    /// Returns the module that has the programs, and its version.
-    pub(super) fn root(&self) -> (&'static str, &'static str) {
-        let line = self.go_mod.lines().find_map(|line| line.strip_prefix("require "));
-        line.and_then(|line| line.split_once(' ')).unwrap_or(("", ""))
     }
 
     /// Returns the oldest suitable version of Go from its `go.mod`.
@@ -207,15 +166,13 @@ mod tests {
     fn every_tool_is_declared_and_pinned() {
         for tool in Tool::ALL {
             let module = tool.module();
-            let (name, text) = module.source;
-            if tool.package() == "." {
-                assert!(name == "main.go" && text.contains("package main"), "{tool:?}");
-            } else {
-                assert!(text.contains(&format!("\"{}\"", tool.package())), "{tool:?}");
-            }
-            let (path, version) = module.root();
-            assert!(!version.is_empty(), "{tool:?} has one direct module");
-            assert!(tool.package() == "." || tool.package().starts_with(path), "{tool:?} is of {path}");
+            let package = tool.package();
+            let declares = |(path, text): &(&str, &str)| {
+                format!("./{path}") == format!("{package}/main.go") || text.contains(&format!("_ \"{package}\""))
+            };
+            assert!(module.sources.iter().any(declares), "{tool:?}");
+            let (path, version) = tool.origin();
+            assert!(!version.is_empty(), "{tool:?} is in no direct module");
             assert!(module.go_sum.contains(&format!("{path} {version} h1:")), "{tool:?}: {path} has no checksum");
         }
     }
@@ -224,7 +181,7 @@ mod tests {
     fn versions_of_go_are_compared_as_numbers() {
         let old = Module { go_mod: "module x\n\ngo 1.9.12\n", ..module!("etcd", "") };
         assert!(old.oldest_go_parts() < ETCD.oldest_go_parts());
-        assert_eq!(Tool::ALL.into_iter().max_by_key(|tool| tool.module().oldest_go_parts()), Some(Tool::Kwok));
+        assert_eq!(Tool::ALL.map(|tool| tool.module().oldest_go_parts()).iter().max(), Some(&KWOK.oldest_go_parts()));
     }
 
     #[test]
@@ -242,7 +199,7 @@ mod tests {
         assert_eq!(ETCD.key(), module!("etcd", "-s -w").key());
         assert_ne!(ETCD.key(), changed.key());
         assert_ne!(ETCD.key(), flagged.key());
-        let other = Module { source: ("main.go", "package main"), ..module!("coredns", "-s -w", "main.go") };
+        let other = Module { sources: &[("main.go", "package main")], ..module!("coredns", "-s -w", "main.go") };
         assert_ne!(COREDNS.key(), other.key(), "a program of ours is part of what is built");
     }
 }

@@ -4,6 +4,7 @@
 use std::ffi::OsString;
 
 use super::credentials::{Files, SERVICE_RANGE};
+use super::operators;
 use super::ports::Ports;
 use super::settings::{Component, Settings};
 use crate::fake::FAKE_LABEL;
@@ -14,10 +15,10 @@ use crate::node::Link;
 const FAKE_NODE_GRACE: &str = "25m";
 
 /// Builds arguments of the form `--flag=value`, so that a value can begin with any character.
-struct ArgumentList(Vec<OsString>);
+pub(super) struct ArgumentList(Vec<OsString>);
 
 impl ArgumentList {
-    fn set(mut self, flag: &str, value: impl Into<OsString>) -> Self {
+    pub(super) fn set(mut self, flag: &str, value: impl Into<OsString>) -> Self {
         let mut argument = OsString::from(format!("--{flag}="));
         argument.push(value.into());
         self.0.push(argument);
@@ -43,6 +44,13 @@ pub(super) fn of(
         Component::CoreDns => list.set("conf", files.at("Corefile")),
         Component::KubeRay => kuberay(list, files, ports),
         Component::SparkOperator => spark_operator(list, settings, files, ports),
+        Component::TrainingOperator => operators::training(list, settings, files, ports),
+        Component::JobSet | Component::LeaderWorkerSet | Component::Trainer => {
+            operators::configured(list, component, files)
+        }
+        Component::MpiOperator => operators::mpi(list, files, ports),
+        Component::VolcanoWebhooks => operators::volcano_webhooks(list, files, ports),
+        Component::VolcanoControllers | Component::VolcanoScheduler => operators::volcano(list, component, files),
         // The components of the real node have their own command lines.
         Component::NodeNetwork | Component::Node | Component::Containerd => list,
         Component::Kubelet | Component::KubeProxy => list,
@@ -198,7 +206,7 @@ pub(super) fn environment(
     // seventh of its time on garbage collection. Tests have more memory than CPU.
     let garbage = ("GOGC", "300".into());
     if component != Component::SparkOperator {
-        return vec![garbage];
+        return [vec![garbage], operators::environment(component, files)].concat();
     }
     let host = link.map_or_else(|| "127.0.0.1".to_owned(), |link| link.host().to_string());
     let spark = settings.node.as_ref().and_then(|node| node.images.spark_home());
@@ -236,12 +244,19 @@ mod tests {
         core_dns: 7,
         kuberay: 8,
         spark_operator: 9,
+        training_operator: 10,
+        jobset: 11,
+        lws: 12,
+        mpi_operator: 13,
+        trainer: 14,
+        volcano: 15,
     };
 
     #[test]
     fn nothing_listens_beyond_loopback() {
         let settings = Settings::with_fake_nodes("/x");
-        let of_plane = |component: &Component| !component.is_of_node() && *component != Component::CoreDns;
+        // The tests of the operators look at their sockets.
+        let of_plane = |c: &Component| !c.is_of_node() && *c != Component::CoreDns && !operators::includes(*c);
         for component in Component::ALL.into_iter().filter(of_plane) {
             let list = of(component, &settings, &Files::of("/x".as_ref()), PORTS, None);
             let text: Vec<String> = list.iter().map(|argument| argument.to_string_lossy().into_owned()).collect();

@@ -22,7 +22,7 @@ pub(super) const SERVICE_RANGE: &str = "10.96.0.0/16";
 const API_SERVICE: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 96, 0, 1));
 
 /// The users of the API server. The audit log has their names, so that tests can tell them apart.
-const USERS: [(&str, &str, &str); 9] = [
+const USERS: [(&str, &str, &str); 15] = [
     // The file of the kubeconfig, the user and its groups.
     ("kubeconfig", "admin", "system:masters"),
     ("controller-manager.kubeconfig", "system:kube-controller-manager", ""),
@@ -31,6 +31,12 @@ const USERS: [(&str, &str, &str); 9] = [
     ("coredns.kubeconfig", "coredns", "system:masters"),
     ("kuberay-operator.kubeconfig", "kuberay-operator", "system:masters"),
     ("spark-operator.kubeconfig", "spark-operator", "system:masters"),
+    ("training-operator.kubeconfig", "training-operator", "system:masters"),
+    ("jobset.kubeconfig", "jobset", "system:masters"),
+    ("lws.kubeconfig", "lws", "system:masters"),
+    ("mpi-operator.kubeconfig", "mpi-operator", "system:masters"),
+    ("trainer.kubeconfig", "trainer", "system:masters"),
+    ("volcano.kubeconfig", "volcano", "system:masters"),
     ("kubelet.kubeconfig", KUBELET_USER, "system:nodes"),
     ("kube-proxy.kubeconfig", "system:kube-proxy", ""),
 ];
@@ -68,6 +74,14 @@ impl Files {
             Component::CoreDns => "coredns.kubeconfig",
             Component::KubeRay => "kuberay-operator.kubeconfig",
             Component::SparkOperator => "spark-operator.kubeconfig",
+            Component::TrainingOperator => "training-operator.kubeconfig",
+            Component::JobSet => "jobset.kubeconfig",
+            Component::LeaderWorkerSet => "lws.kubeconfig",
+            Component::MpiOperator => "mpi-operator.kubeconfig",
+            Component::Trainer => "trainer.kubeconfig",
+            Component::VolcanoWebhooks | Component::VolcanoControllers | Component::VolcanoScheduler => {
+                "volcano.kubeconfig"
+            }
             Component::Kubelet => "kubelet.kubeconfig",
             Component::KubeProxy => "kube-proxy.kubeconfig",
             Component::Etcd | Component::ApiServer => "kubeconfig",

@@ -1,4 +1,4 @@
-//! Custom resource definitions that an operator needs before it starts.
+//! What an operator needs in the API server before it starts.
 
 use std::time::{Duration, Instant};
 
@@ -6,20 +6,30 @@ use http::Request;
 use kube::Client;
 use serde_json::Value;
 
-use super::StartError;
 use super::settings::Component;
-use crate::build::Binaries;
+use super::{ControlPlane, StartError, webhooks};
 
 const PATH: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 /// The time limit for the API server to serve a new resource.
 const TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Creates the custom resource definitions of a component, if it has any.
-pub(super) async fn install(client: &Client, binaries: &Binaries, component: Component) -> Result<(), StartError> {
-    let Some(tool) = component.tool() else { return Ok(()) };
-    let refused = |cause| StartError::CustomResources { name: component.name(), cause: Box::new(cause) };
-    serve(client, &binaries.custom_resources(tool)?).await.map_err(refused)
+impl ControlPlane {
+    /// Creates the custom resource definitions and webhook configurations of a component, if it has
+    /// any.
+    pub(super) async fn install(&self, component: Component) -> Result<(), StartError> {
+        let Some(tool) = component.tool() else { return Ok(()) };
+        let name = component.name();
+        let manifests = self.binaries.manifests(tool)?;
+        let served = serve(&self.client, &manifests.definitions).await;
+        served.map_err(|cause| StartError::CustomResources { name, cause: Box::new(cause) })?;
+        let Some(port) = self.ports.of_webhooks(component) else { return Ok(()) };
+        let place = self.files.at("ca.crt");
+        let authority = std::fs::read(&place).map_err(|cause| StartError::Folder { place, cause })?;
+        let registered =
+            webhooks::register(&self.client, manifests, &webhooks::Server { component, port, authority }).await;
+        registered.map_err(|cause| StartError::Webhooks { name, cause: Box::new(cause) })
+    }
 }
 
 /// Creates custom resource definitions. Returns once their resources can be discovered and listed.

@@ -7,9 +7,11 @@ mod arguments;
 mod audit;
 mod credentials;
 mod extensions;
+mod operators;
 mod ports;
 mod ready;
 mod settings;
+mod webhooks;
 mod with_node;
 
 use std::collections::BTreeMap;
@@ -29,6 +31,7 @@ use crate::process::{Process, ProcessRecord, Program, tail};
 pub use audit::AuditEntry;
 pub use credentials::CredentialsError;
 use credentials::Files;
+pub use operators::Operator;
 use ports::Ports;
 pub use ports::free_port;
 pub use settings::{Audit, Component, Settings};
@@ -62,6 +65,14 @@ pub enum StartError {
     /// The API server rejected the custom resource definitions of an operator.
     #[error("the custom resources of {name} can't be created: {cause}")]
     CustomResources {
+        /// The operator.
+        name: &'static str,
+        /// The API server's error.
+        cause: Box<kube::Error>,
+    },
+    /// The API server rejected the webhook configurations of an operator.
+    #[error("the webhooks of {name} can't be registered: {cause}")]
+    Webhooks {
         /// The operator.
         name: &'static str,
         /// The API server's error.
@@ -168,9 +179,16 @@ impl ControlPlane {
         let of_its_own = |c: &Component| matches!(c, Component::Etcd | Component::ApiServer) || c.is_of_node();
         let others = Component::ALL.into_iter().filter(|c| !of_its_own(c) && plane.settings.has(*c));
         let others: Vec<Component> = others.collect();
+        // The garbage collector looks for new kinds at its start, and then only every 30 seconds.
         for component in &others {
-            extensions::install(&plane.client, &plane.binaries, *component).await?;
+            plane.install(*component).await?;
+        }
+        for component in &others {
             plane.launch(*component)?;
+            if *component == Component::VolcanoWebhooks {
+                // Volcano's other programs begin by creating queues, which need its webhooks.
+                plane.until_ready(*component).await?;
+            }
         }
         for component in others {
             plane.until_ready(component).await?;
@@ -376,6 +394,7 @@ fn write_configurations(
         "plugins": [{"name": "PodSecurity", "configuration": pod_security}],
     });
     write("admission.yaml", &admission.to_string())?;
+    operators::write_configurations(files, settings, ports)?;
     write("kwok.yaml", crate::fake::STAGES)?;
     write("Corefile", &arguments::corefile(files, ports, link))?;
     let scheduler = serde_json::json!({

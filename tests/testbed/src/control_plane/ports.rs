@@ -8,6 +8,8 @@ use std::io;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::sync::{Mutex, PoisonError};
 
+use super::settings::Component;
+
 const FIRST: u16 = 20_000;
 const LAST: u16 = 32_000;
 
@@ -28,6 +30,12 @@ pub(super) struct Ports {
     pub core_dns: u16,
     pub kuberay: u16,
     pub spark_operator: u16,
+    pub training_operator: u16,
+    pub jobset: u16,
+    pub lws: u16,
+    pub mpi_operator: u16,
+    pub trainer: u16,
+    pub volcano: u16,
 }
 
 impl Ports {
@@ -43,7 +51,25 @@ impl Ports {
             core_dns: free_port()?,
             kuberay: free_port()?,
             spark_operator: free_port()?,
+            training_operator: free_port()?,
+            jobset: free_port()?,
+            lws: free_port()?,
+            mpi_operator: free_port()?,
+            trainer: free_port()?,
+            volcano: free_port()?,
         })
+    }
+
+    /// Returns the port of a component's admission webhooks, if it has any.
+    pub(super) fn of_webhooks(self, component: Component) -> Option<u16> {
+        match component {
+            Component::TrainingOperator => Some(self.training_operator),
+            Component::JobSet => Some(self.jobset),
+            Component::LeaderWorkerSet => Some(self.lws),
+            Component::Trainer => Some(self.trainer),
+            Component::VolcanoWebhooks => Some(self.volcano),
+            _ => None,
+        }
     }
 }
 

@@ -11,6 +11,7 @@ use kube::{Api, Client};
 use super::credentials::Files;
 use super::ports::Ports;
 use super::settings::Component;
+use super::webhooks;
 use crate::client::{self, ClientError};
 use crate::fake::is_ready;
 use crate::node::{Link, NODE_NAME, PROXY_HEALTH};
@@ -28,6 +29,11 @@ pub(super) enum Probe {
     Controllers { page: Client, api: Client },
     /// An HTTP page with any response.
     Answer(Client, &'static str),
+    /// Webhooks that must all be served. Operators add them one by one to a running server.
+    Webhooks { server: Client, api: Client, port: u16 },
+    /// Volcano's default queue must be open. Its scheduler creates the queue, and its controllers
+    /// open it.
+    Queue(Client),
     /// A file that must exist.
     File(PathBuf),
     /// A Unix socket that must accept connections.
@@ -53,6 +59,9 @@ impl Probe {
             client::beside(&files.at("kubeconfig"), address).await
         };
         let page = async |scheme: &str, port: u16| page_at(scheme, format!("127.0.0.1:{port}")).await;
+        let webhooks = async |port: u16| {
+            page("https", port).await.map(|server| Probe::Webhooks { server, api: api.clone(), port })
+        };
         Ok(match component {
             Component::ApiServer => Probe::Page(api.clone(), "/readyz"),
             Component::Scheduler => Probe::Page(page("https", ports.scheduler).await?, "/healthz"),
@@ -64,7 +73,14 @@ impl Probe {
             Component::CoreDns => Probe::Page(page("http", ports.core_dns).await?, "/ready"),
             Component::KubeRay => Probe::Page(page("http", ports.kuberay).await?, "/readyz"),
             Component::SparkOperator => Probe::Page(page("http", ports.spark_operator).await?, "/readyz"),
-            Component::NodeNetwork => Probe::Nothing,
+            Component::TrainingOperator => webhooks(ports.training_operator).await?,
+            Component::JobSet => webhooks(ports.jobset).await?,
+            Component::LeaderWorkerSet => webhooks(ports.lws).await?,
+            Component::MpiOperator => Probe::Answer(page("http", ports.mpi_operator).await?, "/readyz"),
+            Component::Trainer => webhooks(ports.trainer).await?,
+            Component::VolcanoWebhooks => webhooks(ports.volcano).await?,
+            Component::VolcanoScheduler => Probe::Queue(api.clone()),
+            Component::NodeNetwork | Component::VolcanoControllers => Probe::Nothing,
             Component::Node => Probe::File(files.node().ready()),
             Component::Containerd => Probe::Socket(files.node().socket()),
             Component::Kubelet => Probe::Node(api.clone()),
@@ -87,6 +103,17 @@ impl Probe {
                     accounts.get_metadata("default").await.map(drop).map_err(|e| e.to_string())
                 }
                 Probe::Answer(client, path) => page_text(client, path).await.map(drop),
+                Probe::Webhooks { server, api, port } => {
+                    for path in webhooks::paths(api, *port).await.map_err(|e| e.to_string())? {
+                        page_text(server, &path).await?;
+                    }
+                    Ok(())
+                }
+                Probe::Queue(api) => {
+                    let queue = page_text(api, "/apis/scheduling.volcano.sh/v1beta1/queues/default").await?;
+                    let queue: serde_json::Value = serde_json::from_str(&queue).map_err(|e| e.to_string())?;
+                    if queue["status"]["state"] == "Open" { Ok(()) } else { Err("the queue is not open".to_owned()) }
+                }
                 Probe::File(file) => file.metadata().map(drop).map_err(|e| format!("{}: {e}", file.display())),
                 Probe::Socket(socket) => {
                     let connected = tokio::net::UnixStream::connect(socket).await;

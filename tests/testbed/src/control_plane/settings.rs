@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::operators::Operator;
 use crate::build::Tool;
 use crate::node::NodeSettings;
 use crate::process::Lifetime;
@@ -30,6 +31,22 @@ pub enum Component {
     KubeRay,
     /// The operator that runs SparkApplications.
     SparkOperator,
+    /// The operator that runs PyTorchJobs.
+    TrainingOperator,
+    /// The operator that runs JobSets.
+    JobSet,
+    /// The operator that runs LeaderWorkerSets.
+    LeaderWorkerSet,
+    /// The operator that runs MPIJobs.
+    MpiOperator,
+    /// The operator that turns TrainJobs into JobSets.
+    Trainer,
+    /// Volcano's admission webhooks.
+    VolcanoWebhooks,
+    /// Volcano's controllers, such as those for its Jobs and queues.
+    VolcanoControllers,
+    /// Volcano's scheduler.
+    VolcanoScheduler,
     /// The process that holds the real node's process and mount namespaces. The node's processes
     /// and mounts end with it.
     Node,
@@ -43,7 +60,7 @@ pub enum Component {
 
 impl Component {
     /// All components, in the order in which they start.
-    pub const ALL: [Component; 13] = [
+    pub const ALL: [Component; 21] = [
         Component::NodeNetwork,
         Component::Etcd,
         Component::ApiServer,
@@ -53,6 +70,14 @@ impl Component {
         Component::CoreDns,
         Component::KubeRay,
         Component::SparkOperator,
+        Component::TrainingOperator,
+        Component::JobSet,
+        Component::LeaderWorkerSet,
+        Component::MpiOperator,
+        Component::Trainer,
+        Component::VolcanoWebhooks,
+        Component::VolcanoControllers,
+        Component::VolcanoScheduler,
         Component::Node,
         Component::Containerd,
         Component::Kubelet,
@@ -70,6 +95,14 @@ impl Component {
             Component::CoreDns => Tool::CoreDns,
             Component::KubeRay => Tool::KubeRay,
             Component::SparkOperator => Tool::SparkOperator,
+            Component::TrainingOperator => Tool::TrainingOperator,
+            Component::JobSet => Tool::JobSet,
+            Component::LeaderWorkerSet => Tool::LeaderWorkerSet,
+            Component::MpiOperator => Tool::MpiOperator,
+            Component::Trainer => Tool::Trainer,
+            Component::VolcanoWebhooks => Tool::VolcanoWebhooks,
+            Component::VolcanoControllers => Tool::VolcanoControllers,
+            Component::VolcanoScheduler => Tool::VolcanoScheduler,
             Component::Kubelet => Tool::Kubelet,
             Component::KubeProxy => Tool::KubeProxy,
             Component::NodeNetwork | Component::Node | Component::Containerd => return None,
@@ -176,6 +209,12 @@ impl Settings {
     pub fn and(mut self, components: &[Component]) -> Self {
         self.components.extend_from_slice(components);
         self
+    }
+
+    /// Adds an operator, and those that it depends on.
+    #[must_use]
+    pub fn with_operator(self, operator: Operator) -> Self {
+        self.and(operator.components())
     }
 
     /// Returns the necessary programs.

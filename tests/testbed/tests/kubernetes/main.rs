@@ -10,6 +10,7 @@ mod environment;
 mod fleets;
 mod frameworks;
 mod nodes;
+mod operators;
 mod planes;
 
 use std::path::PathBuf;
@@ -20,7 +21,7 @@ use std::time::Instant;
 use environment::TestEnvironment;
 use futures_util::future::LocalBoxFuture;
 use libtest_mimic::{Arguments, Completion, Failed, Trial};
-use testbed::{Binaries, Component, Image, Images, NodeSettings, Settings, node};
+use testbed::{Binaries, Component, Image, Images, NodeSettings, Operator, Settings, node};
 
 type Test = for<'a> fn(&'a TestEnvironment) -> LocalBoxFuture<'a, anyhow::Result<()>>;
 
@@ -33,6 +34,8 @@ enum ClusterKind {
     Any,
     /// No cluster.
     Nothing,
+    /// Its own control plane with fake nodes and these operators.
+    Fake(&'static [Component]),
     /// Its own control plane with a real node. The node has these images besides the batch image,
     /// and these operators.
     Real(&'static [Image], &'static [Component]),
@@ -50,10 +53,22 @@ const TESTS: &[(&str, ClusterKind, Test)] = &[
     ("nodes::node_exits_when_parent_is_killed", ClusterKind::Real(&[], &[]), |w| Box::pin(nodes::starter(w))),
     ("frameworks::ray_jobs_succeed", RAY, |w| Box::pin(frameworks::ray(w))),
     ("frameworks::spark_applications_complete", SPARK, |w| Box::pin(frameworks::spark(w))),
+    ("operators::built_in_kinds_get_pods", ClusterKind::Own, |w| Box::pin(operators::built_in(w))),
+    ("operators::pytorch_jobs_get_pods", fake(Operator::Training), |w| Box::pin(operators::pytorch(w))),
+    ("operators::job_sets_get_pods", fake(Operator::JobSet), |w| Box::pin(operators::job_set(w))),
+    ("operators::leader_worker_sets_get_pods", fake(Operator::LeaderWorkerSet), |w| Box::pin(operators::lws(w))),
+    ("operators::mpi_jobs_get_pods", fake(Operator::Mpi), |w| Box::pin(operators::mpi(w))),
+    ("operators::train_jobs_get_pods", fake(Operator::Trainer), |w| Box::pin(operators::trainer(w))),
+    ("operators::volcano_jobs_get_pods", fake(Operator::Volcano), |w| Box::pin(operators::volcano(w))),
+    ("operators::all_share_a_real_node", ClusterKind::Real(&[], operators::ALL), |w| Box::pin(operators::real_node(w))),
 ];
 
 const RAY: ClusterKind = ClusterKind::Real(&[Image::Ray], &[Component::KubeRay]);
 const SPARK: ClusterKind = ClusterKind::Real(&[Image::Spark], &[Component::SparkOperator]);
+
+const fn fake(operator: Operator) -> ClusterKind {
+    ClusterKind::Fake(operator.components())
+}
 
 fn main() -> ExitCode {
     if let Some(code) = crashes::hold().or_else(nodes::hold) {
@@ -69,8 +84,9 @@ fn main() -> ExitCode {
             let missing = provide(&mut env, *on)?;
             run(name, &env, missing, *test)
         })
-        // These run before a release. `real_node` in `tests/` runs the same images and operators in CI.
-        .with_ignored_flag(name.starts_with("frameworks::"))
+        // These run before a release. `real_node` in `tests/` runs the same images and operators in CI
+        // as `frameworks`, and the programs of `operators` take too long to build there.
+        .with_ignored_flag(name.starts_with("frameworks::") || name.starts_with("operators::"))
     });
     libtest_mimic::run(&arguments, trials.collect()).exit_code()
 }
@@ -85,6 +101,10 @@ fn provide(env: &mut TestEnvironment, on: ClusterKind) -> Result<Option<String>,
         _ => {}
     }
     let mut settings = Settings::with_fake_nodes("");
+    if let ClusterKind::Fake(operators) = on {
+        settings = settings.and(operators);
+        env.operators = operators;
+    }
     if let ClusterKind::Real(images, operators) = on {
         if let Err(missing) = node::check_with(operators) {
             return Ok(Some(missing.to_string()));

@@ -57,8 +57,8 @@ impl CommandContext<'_> {
             self.mark_handled(tick);
             self.skip(key, tick.first_missed.or(tick.at), SkipReason::Restored);
         } else if !is_blocked {
-            self.advance(tick);
-            self.start_pending(key, tick.is_storage_full);
+            let run = self.advance(tick);
+            self.start_pending(key, run, tick.is_storage_full);
         }
         self.delete_surplus_runs(key);
         Ok(Outcome::Done)
@@ -71,27 +71,27 @@ impl CommandContext<'_> {
         });
     }
 
-    /// Makes the due tick the pending one, unless it is skipped.
-    fn advance(&mut self, tick: &Tick) {
+    /// Makes the due tick the pending one and returns its run, unless it is skipped.
+    fn advance(&mut self, tick: &Tick) -> Option<Workload> {
         let key = &tick.key;
         self.mark_handled(tick);
-        let Some((at, schedule)) = tick.at.zip(self.state.workloads.get(key).cloned()) else { return };
-        let Some((spec, runs)) = schedule.schedule() else { return };
+        let (at, schedule) = tick.at.zip(self.state.workloads.get(key).cloned())?;
+        let (spec, runs) = schedule.schedule()?;
         self.skip(key, tick.first_missed, SkipReason::Overtaken);
-        let is_late = self.is_too_late(spec, at);
         // No run is stopped for one that can't start.
-        let obstacle = is_late.then_some(SkipReason::TooLate).or_else(|| self.new_run(&schedule, at).err());
-        if let Some(reason) = obstacle.or(tick.is_storage_full.then_some(SkipReason::StorageFull)) {
-            return self.skip(key, Some(at), reason);
-        }
+        let run = if self.is_too_late(spec, at) { Err(SkipReason::TooLate) } else { self.new_run(&schedule, at) };
+        let run = run.and_then(|run| if tick.is_storage_full { Err(SkipReason::StorageFull) } else { Ok(run) });
+        let run = run.map_err(|reason| self.skip(key, Some(at), reason)).ok()?;
         self.skip(key, runs.pending, SkipReason::Overtaken);
         self.change_runs(key, |runs, _| runs.pending = Some(at));
         if spec.concurrency == Concurrency::Replace {
             runs.live().for_each(|run| self.delete_run(&schedule.key.sibling(&run.name)));
         }
+        Some(run)
     }
 
-    fn start_pending(&mut self, key: &WorkloadKey, is_storage_full: bool) {
+    /// `checked` is the run of the pending tick, if this command has already made it.
+    fn start_pending(&mut self, key: &WorkloadKey, checked: Option<Workload>, is_storage_full: bool) {
         let Some(schedule) = self.state.workloads.get(key).cloned() else { return };
         let Some((spec, runs)) = schedule.schedule() else { return };
         let live = runs.live().count();
@@ -99,7 +99,7 @@ impl CommandContext<'_> {
         self.change_runs(key, |runs, _| runs.pending = None);
         // The run that was stopped for this tick may take its time.
         let stopped_by = tick.plus(schedule.spec.longest_grace_period().0 + CONFIRMATION_MS);
-        match self.new_run(&schedule, tick) {
+        match checked.map_or_else(|| self.new_run(&schedule, tick), Ok) {
             Ok(_) if self.is_too_late(spec, stopped_by) => self.skip(key, Some(tick), SkipReason::TooLate),
             Ok(_) if live >= MAX_LIVE_RUNS => self.skip(key, Some(tick), SkipReason::TooManyRuns),
             Ok(_) if is_storage_full => self.skip(key, Some(tick), SkipReason::StorageFull),

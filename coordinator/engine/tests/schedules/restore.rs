@@ -71,3 +71,17 @@ fn period_keeps_its_phase() {
     world.at(310);
     assert_eq!(world.runs(), ["cron-310"]);
 }
+
+#[test]
+fn run_from_over_a_year_ahead_is_not_adopted() {
+    const DAY: u64 = 86_400;
+    for (ahead, is_adopted) in [(365 * DAY, true), (367 * DAY, false)] {
+        let mut world = World::new(Concurrency::Forbid, |_| {});
+        let backup = world.0.state.clone();
+        world.at(ahead);
+        let run = world.runs().last().unwrap().to_string();
+        let join = restore(&mut world, backup, 30);
+        world.apply(join).unwrap();
+        assert_eq!(world.runs().contains(&&*run), is_adopted, "{ahead}");
+    }
+}

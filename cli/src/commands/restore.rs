@@ -148,7 +148,8 @@ fn summary(restored: &Restored, backup: &Backup, args: &Args) -> String {
         age::ago(backup.taken_at)
     ));
     text.push_str(&match in_doubt.len() {
-        0 => "in doubt: no workloads, because all had ended\n".to_owned(),
+        0 if schedules.is_empty() => "in doubt: no workloads, because all had ended\n".to_owned(),
+        0 => "in doubt: no workloads, because all but the schedules had ended\n".to_owned(),
         _ => format!("in doubt, and not started: {}\n", first_of(in_doubt)),
     });
     if !schedules.is_empty() {

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::try_join_all;
 use rustix::process::Signal;
 
+use crate::Operator;
 use crate::build::{Binaries, BuildError, Progress};
 use crate::control_plane::{Component, ControlPlane, Settings, StartError};
 use crate::fake::{self, FakeNodes};
@@ -95,6 +96,8 @@ pub struct Plan {
     pub fake_nodes: u32,
     /// The real node of the first one, if it has one.
     pub real_node: Option<RealNode>,
+    /// The operators of the first one, besides those of its real node.
+    pub operators: Vec<Operator>,
 }
 
 /// The images and operators for a real node.
@@ -178,6 +181,8 @@ impl Bed {
                 Some((real, node)) if number == 1 => settings.and_real_node(node.clone()).and(&real.operators),
                 _ => settings,
             };
+            let operators = plan.operators.iter().copied().filter(|_| number == 1);
+            let settings = operators.fold(settings, Settings::with_operator);
             Settings { lifetime: Lifetime::Detached, ..settings }
         };
         let binaries = Binaries::provide(&settings(1).tools(), progress)?;

@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use anyhow::bail;
+use anyhow::{Context, bail};
 use testbed::bed::{Bed, Cluster, Plan, RealNode};
-use testbed::{Binaries, Component, Image, Images, Settings, Tool};
+use testbed::{Binaries, Component, Image, Images, Operator, Settings, Tool};
 
 /// Manages real Kubernetes clusters on this machine.
 #[derive(Debug, clap::Subcommand)]
@@ -27,6 +27,9 @@ pub enum Command {
         /// Adds the Spark operator and Spark's image, `localhost/tidewater-spark:4.0.1`.
         #[arg(long, requires = "real_node")]
         spark: bool,
+        /// Adds an operator to the first cluster: training, jobset, leaderworkerset, mpi, trainer or volcano. May be repeated.
+        #[arg(long, value_name = "NAME", value_parser = operator)]
+        operator: Vec<Operator>,
         #[command(flatten)]
         place: StateFolder,
     },
@@ -79,9 +82,9 @@ impl StateFolder {
 /// Runs the command.
 pub fn run(command: Command) -> anyhow::Result<()> {
     match command {
-        Command::Up { clusters, fake_nodes, real_node, ray, spark, place } => {
+        Command::Up { clusters, fake_nodes, real_node, ray, spark, operator, place } => {
             let real_node = real_node.then(|| node_with(ray, spark));
-            up(&place.bed(), &Plan { clusters, fake_nodes, real_node })
+            up(&place.bed(), &Plan { clusters, fake_nodes, real_node, operators: operator })
         }
         Command::Down { keep, place } => down(&place.bed(), keep),
         Command::Status { place } => status(&place.bed()),
@@ -89,6 +92,11 @@ pub fn run(command: Command) -> anyhow::Result<()> {
         Command::Build { names } => build(&names),
         Command::Images { names } => images(&names),
     }
+}
+
+fn operator(name: &str) -> anyhow::Result<Operator> {
+    let found = Operator::ALL.into_iter().find(|operator| format!("{operator:?}").eq_ignore_ascii_case(name));
+    found.with_context(|| format!("write one of {:?}", Operator::ALL))
 }
 
 fn node_with(ray: bool, spark: bool) -> RealNode {

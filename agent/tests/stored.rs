@@ -98,6 +98,7 @@ fn open(file: &Path, found: &[(u128, AttemptState)]) -> Agent {
         prices: vec![],
         separates_jobs: false,
         features: Default::default(),
+        kinds: Default::default(),
     };
     let nodes = ["a", "b"].map(|name| DeclaredNode {
         name: name.parse().unwrap(),
@@ -208,7 +209,7 @@ fn write_current_format_fixture() {
     let launch = |workload, nodes: &[(&str, u32)]| Order::Launch(Box::new(order(workload, nodes)));
     let resize = |nodes: &[(&str, u32)]| {
         let placement = order(1, nodes).placement;
-        Order::Resize(Box::new(ResizeOrder { attempt: attempt(1), placement, grace_ms: 1_000 }))
+        Order::Resize(Box::new(ResizeOrder { attempt: attempt(1), placement, grace_ms: 1_000, manifest: None }))
     };
     let stop =
         |workload| Order::Stop(StopOrder { attempt: attempt(workload), cause: StopCause::Cancelled, grace_ms: 1_000 });

@@ -147,6 +147,7 @@ impl SyntheticFleet {
                 prices: vec![],
                 separates_jobs: false,
                 features: Default::default(),
+                kinds: Default::default(),
             };
             let (incarnation, last_command) = (Incarnation(1), CommandNumber(0));
             world.apply(&Command::Join { info, incarnation, last_command, attempts: vec![] })?;

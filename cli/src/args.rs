@@ -121,6 +121,8 @@ pub enum Command {
     Pool(commands::pool::Args),
     /// List, create, update or delete data locations
     Data(commands::data::Args),
+    /// List the kinds of jobs that can be submitted, and check, add or delete definitions
+    Kinds(commands::kinds::Args),
     /// Show the releases of the coordinators, and finish an upgrade
     Upgrade(commands::upgrade::Args),
     /// Find faults of an installation, and print their remedies
@@ -209,6 +211,7 @@ pub const GROUPS: &[(&str, &[&str])] = &[
             "pools",
             "pool",
             "data",
+            "kinds",
             "upgrade",
             "retention",
             "revoke",

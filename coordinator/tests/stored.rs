@@ -304,6 +304,7 @@ fn report(uid: u128, revision: u64, state: AttemptState) -> Command {
         landed: vec![],
         at: UnixMs(1_700_000_005_000),
         progress: None,
+        object: None,
     };
     Command::Report { cluster: cluster(), report }
 }
@@ -321,6 +322,7 @@ fn commands(term: Term) -> Vec<Command> {
         prices: vec![Price { sku: Sku::from_driver("H100"), milli_per_gpu_hour: 2500 }],
         separates_jobs: false,
         features: Default::default(),
+        kinds: Default::default(),
     };
     let pool =
         json!({ "resources": { "gpu/H100": { "reservation": 8, "limit": 16 } }, "access": { "submit": ["vision"] } });

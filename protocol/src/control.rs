@@ -5,6 +5,8 @@
 //! revision for each attempt. They are sent again until a report of that revision or a later one is
 //! acknowledged, which happens once it is committed.
 
+use std::collections::BTreeSet;
+
 use record::Record;
 use serde::{Deserialize, Serialize};
 
@@ -15,10 +17,11 @@ use crate::ids::{
     WorkloadKey,
 };
 use crate::kubernetes::FactsFrame;
+use crate::object_report::ObjectReport;
 use crate::progress::JobProgress;
 use crate::resources::Resources;
 use crate::sku::Sku;
-use crate::workload::{Features, Framework, Task, WorkloadSpec};
+use crate::workload::{Features, Framework, NativeManifest, Task, WorkloadSpec};
 
 /// A cluster's description of itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
@@ -47,6 +50,11 @@ pub struct ClusterInfo {
     #[n(8, default, level = 7)]
     #[serde(default)]
     pub features: Features,
+    /// The kinds that it serves and that its agent may create, as [`KindSpec::resource`](crate::kinds::KindSpec::resource)
+    /// names them.
+    #[n(9, default, level = 7)]
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub kinds: BTreeSet<String>,
 }
 
 /// The price of one GPU model in one cluster.
@@ -168,6 +176,10 @@ pub struct ResizeOrder {
     pub placement: Vec<GroupPlacement>,
     /// The time between SIGTERM and SIGKILL of the members that are ended, in ms.
     pub grace_ms: u64,
+    /// The latest manifest of a serving workload that was changed.
+    #[n(3, default, critical)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub manifest: Option<NativeManifest>,
 }
 
 /// The instruction of a command.
@@ -360,6 +372,10 @@ pub struct AttemptReport {
     #[n(6, default, level = 7)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<Box<JobProgress>>,
+    /// The state of its object, if a definition describes the kind.
+    #[n(7, default, level = 7)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub object: Option<Box<ObjectReport>>,
 }
 
 /// A message from an agent to a coordinator replica.

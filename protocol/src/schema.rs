@@ -9,6 +9,7 @@ use crate::data::DataUri;
 use crate::ids::{
     AttemptNumber, ClusterName, DataName, GroupName, Namespace, PoolName, Region, Uid, WorkloadName, Zone,
 };
+use crate::kinds::{Count, Json, RuntimeSpec};
 use crate::pool::{PoolPath, QuotaInput, Quotas, Resource};
 use crate::resources::{Cpu, DataSize, Gpus, Memory, Money, Span};
 use crate::sku::Sku;
@@ -32,7 +33,8 @@ written_as!(String::json_schema => ClusterName, DataName, GroupName, Namespace, 
 written_as!(String::json_schema => DataUri, IndexSet, PoolPath, Resource, Sku, Uid);
 written_as!(u32::json_schema => AttemptNumber);
 written_as!(amount => Cpu, DataSize, Gpus, Memory, Money, Span);
-written_as!(any_object => Companion, NativeManifest, PodTemplate);
+written_as!(any_object => Companion, NativeManifest, PodTemplate, RuntimeSpec);
+written_as!(any_value => Count, Json);
 written_as!(BTreeMap::<String, QuotaInput>::json_schema => Quotas);
 
 fn amount(_: &mut SchemaGenerator) -> Schema {
@@ -41,4 +43,8 @@ fn amount(_: &mut SchemaGenerator) -> Schema {
 
 fn any_object(_: &mut SchemaGenerator) -> Schema {
     json_schema!({"type": "object", "x-kubernetes-preserve-unknown-fields": true})
+}
+
+fn any_value(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({"x-kubernetes-preserve-unknown-fields": true})
 }

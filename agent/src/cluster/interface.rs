@@ -186,6 +186,13 @@ pub enum Input {
         /// Its state, which only counts if it is final.
         state: AttemptState,
     },
+    /// The runtime reports the state of an attempt's object.
+    Object {
+        /// The attempt.
+        attempt: AttemptId,
+        /// The state.
+        report: Box<protocol::object_report::ObjectReport>,
+    },
     /// The runtime recorded a resize, so a successor of this agent will find it.
     SizeRecorded {
         /// The attempt.
@@ -204,6 +211,8 @@ pub enum Input {
     Kubernetes(KubernetesInput),
     /// The cluster's current prices.
     Prices(Vec<Price>),
+    /// The kinds that the cluster serves now.
+    Kinds(std::collections::BTreeSet<String>),
     /// Time passed.
     Tick,
 }

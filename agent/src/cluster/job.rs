@@ -1,9 +1,10 @@
-//! The progress of Jobs, and the members that they return. The runtime has recorded returned members before it reports
+//! The state of objects, the progress of Jobs, and the members that Jobs return. The runtime has recorded returned members before it reports
 //! them, so their devices are free at once.
 
 use protocol::control::AttemptState;
 use protocol::errors::FailureClass;
 use protocol::ids::{AttemptId, UnixMs};
+use protocol::object_report::ObjectReport;
 use protocol::progress::JobProgress;
 use protocol::workload::IndexSet;
 
@@ -22,6 +23,19 @@ pub struct JobUpdate {
 }
 
 impl Agent {
+    /// Passes the state of an attempt's object on to the coordinators.
+    pub(super) fn update_object(
+        &mut self,
+        attempt: AttemptId,
+        object: Box<ObjectReport>,
+        unix: UnixMs,
+        out: &mut Vec<Output>,
+    ) -> Result<(), JournalError> {
+        let Some(record) = self.records.get_mut(&attempt).filter(|record| !record.is_final()) else { return Ok(()) };
+        record.progress.report.object = Some(object);
+        self.save_and_report_members(attempt, unix, out)
+    }
+
     /// Processes an update. With a final state, both go into the same report.
     pub(super) fn update_job(
         &mut self,

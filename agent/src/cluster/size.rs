@@ -53,6 +53,9 @@ impl Agent {
         }
         let MemberChanges { more, less } = changes;
         launched.order.placement.clone_from(&order.placement);
+        if order.manifest.is_some() {
+            launched.order.spec.manifest = order.manifest;
+        }
         for group in less {
             for share in &group.nodes {
                 for _ in 0..share.members {

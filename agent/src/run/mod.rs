@@ -239,6 +239,9 @@ async fn start_prepared(
             missing.push((check.framework, why));
         }
     }
+    if let AnyRuntime::Kubernetes(kubernetes) = &runtime {
+        config.cluster.kinds = kubernetes.kinds().await;
+    }
     config.cluster.fences = runtime.fences();
     config.cluster.secrets = runtime.has_secrets();
     config.cluster.features = runtime.features();
@@ -280,12 +283,16 @@ async fn start_prepared(
         });
     }
     tasks.spawn(issuers.serve(token_asks, stop.clone()));
-    let said = |RuntimeEvent { attempt, state, gone, sized, job }| match (job, sized) {
+    let said = |RuntimeEvent { attempt, state, gone, sized, job, object }| match (job, sized, object) {
         _ if !gone.is_empty() => Input::Members { attempt, gone },
-        (Some(update), _) => Input::Job { attempt, update, state },
-        (None, Some(number)) => Input::SizeRecorded { attempt, number },
-        (None, None) => Input::Runtime { attempt, state },
+        (Some(update), ..) => Input::Job { attempt, update, state },
+        (None, Some(number), _) => Input::SizeRecorded { attempt, number },
+        (None, None, Some(report)) => Input::Object { attempt, report },
+        (None, None, None) => Input::Runtime { attempt, state },
     };
+    if let AnyRuntime::Kubernetes(kubernetes) = &runtime {
+        tasks.spawn(stop.clone().run_until_cancelled_owned(follow_kinds(kubernetes.clone(), inbox.clone())));
+    }
     tasks.spawn(orders::forward(runtime_events, inbox.clone(), stop.clone(), said));
     if let (Some(frames), Some(node)) = (frames, own_node) {
         let own = |input| Input::Node { session: NodeSession::OWN, input };
@@ -355,6 +362,16 @@ async fn recover(
     let revision = (u64::from(leading_term.number) << 32) + (unix.0 & u64::from(u32::MAX >> 1)) + 1;
     let external = ExternalState { incarnation: leading_term.incarnation, term: leading_term.term, revision, attempts };
     Ok((Journal::rebuilt(external, unix), found))
+}
+
+/// Announces operators and rights that are installed or removed while the agent runs.
+async fn follow_kinds(runtime: crate::runtime::kubernetes::KubernetesRuntime, inbox: mpsc::Sender<core::CoreEvent>) {
+    loop {
+        tokio::time::sleep(runtime.kinds_interval()).await;
+        if inbox.send(core::CoreEvent::Input(Input::Kinds(runtime.kinds().await))).await.is_err() {
+            return;
+        }
+    }
 }
 
 fn open_journal(place: &Path) -> Result<Journal, StartError> {

@@ -42,6 +42,8 @@ pub struct RuntimeEvent {
     pub sized: Option<CommandNumber>,
     /// The progress of its Job, if that has changed or the state is final.
     pub job: Option<Box<JobUpdate>>,
+    /// The state of its object, if that has changed.
+    pub object: Option<Box<protocol::object_report::ObjectReport>>,
 }
 
 /// The GPUs of each member: device indices on the member's node, by group and by the member's index

@@ -46,6 +46,7 @@ impl Rig {
             prices: vec![],
             separates_jobs: false,
             features: Default::default(),
+            kinds: Default::default(),
         };
         let config = AgentConfig::new(cluster, vec![]);
         let (agent, _) = Agent::open(opened, config, vec![], MonotonicMs(0), UnixMs(1))?;

@@ -220,6 +220,7 @@ fn open(name: &str, nodes: Vec<DeclaredNode>) -> Result<Agent> {
         prices: vec![],
         separates_jobs: true,
         features: Features::OF_PROCESSES,
+        kinds: Default::default(),
     };
     let config = AgentConfig::new(info, nodes);
     let (now, incarnation) = (SystemTime::now().into(), Incarnation(1));

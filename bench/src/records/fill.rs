@@ -49,6 +49,7 @@ pub fn fill(dir: &Path, (from, to): (usize, usize), on_progress: impl Fn(u64)) -
             prices: vec![],
             separates_jobs: false,
             features: Default::default(),
+            kinds: Default::default(),
         },
         incarnation: Incarnation(1),
         last_command: CommandNumber(0),
@@ -155,6 +156,7 @@ fn report(number: usize, at: UnixMs) -> Command {
         landed: vec![],
         at,
         progress: None,
+        object: None,
     };
     Command::Report { cluster: ClusterName::new(CLUSTER).unwrap_or_else(|_| unreachable!("it is a name")), report }
 }

@@ -25,6 +25,7 @@ pub mod forget;
 pub mod get;
 pub mod hold;
 pub mod inline;
+pub mod kinds;
 pub mod login;
 pub mod logs;
 pub mod nodes;
@@ -106,6 +107,7 @@ async fn dispatch(command: Command, global: Global, out: Out) -> anyhow::Result<
         Command::Pools(args) => pools::run(args, &global, &out).await,
         Command::Pool(args) => pool::run(args, &global, &out).await,
         Command::Data(args) => data::run(args, &global, &out).await,
+        Command::Kinds(args) => kinds::run(args, &global, &out).await,
         Command::Cluster(args) => cluster::run(args, &global, &out).await,
         Command::Nodes(args) => nodes::run(args, &global, &out).await,
         Command::Clusters(args) => clusters::run(args, &global, &out).await,

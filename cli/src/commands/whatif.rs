@@ -135,7 +135,7 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
     out.object(&changes, || text(&changes, out))
 }
 
-async fn edits(args: Args, pools: Vec<PoolConfig>, global: &Global) -> Result<Vec<Edit>, Failure> {
+async fn edits(args: Args, pools: Vec<PoolConfig>, global: &Global) -> anyhow::Result<Vec<Edit>> {
     let mut edits: Vec<Edit> = vec![];
     edits.extend(args.add_cluster.into_iter().map(|(cluster, region)| Edit::AddCluster { cluster, region }));
     edits.extend(args.add_nodes.into_iter().map(|n| {
@@ -157,7 +157,8 @@ async fn edits(args: Args, pools: Vec<PoolConfig>, global: &Global) -> Result<Ve
             PoolConfig::Rule(_) => {
                 return Err(Failure::input(
                     "ownership rules can't be changed here: set the pool in the workload instead",
-                ));
+                )
+                .into());
             }
         }
     }
@@ -174,7 +175,9 @@ async fn edits(args: Args, pools: Vec<PoolConfig>, global: &Global) -> Result<Ve
         edits.push(Edit::Submit { key, spec: Box::new(workload.spec) });
     }
     match edits.is_empty() {
-        true => Err(Failure::input("there are no changes to simulate: add some, such as --add-nodes eu-1:4x8xH100")),
+        true => {
+            Err(Failure::input("there are no changes to simulate: add some, such as --add-nodes eu-1:4x8xH100").into())
+        }
         false => Ok(edits),
     }
 }

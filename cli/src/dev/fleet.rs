@@ -133,6 +133,7 @@ impl Cluster {
             prices,
             separates_jobs: false,
             features: Default::default(),
+            kinds: Default::default(),
         })
     }
 

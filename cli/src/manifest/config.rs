@@ -1,11 +1,14 @@
-//! Manifests of pools, ownership rules and data locations. As with workloads, all files are read
+//! Manifests of pools, ownership rules, data locations and definitions. As with workloads, all files are read
 //! and checked before anything is sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use manifest::{Object, Problem};
 use protocol::access::{BINDING_KIND, BindingObject};
+use protocol::api::Metadata;
 use protocol::data::{DATA_KIND, DataObject};
+use protocol::ids::{BadName, WorkloadName};
+use protocol::kinds::{KindObject, RUNTIME_API, RUNTIME_KIND, RuntimeObject, WORKLOAD_KIND};
 use protocol::pool::objects::{OWNERSHIP_KIND, OwnershipObject, POOL_KIND, PoolObject};
 use protocol::workload::SpecError;
 use tidewater_client::ConfigObject;
@@ -100,6 +103,37 @@ pub fn read_data(files: &[String]) -> Result<Vec<DataObject>, Failure> {
 /// Reads all access bindings of some files (`-` is standard input), or returns the problems of all files.
 pub fn read_bindings(files: &[String]) -> Result<Vec<BindingObject>, Failure> {
     super::read_each(files, |written| written.check_kind(&[BINDING_KIND]).and_then(|()| object(written)))
+}
+
+/// The definition of a kind, or a training runtime.
+#[derive(Debug, Clone)]
+pub enum Definition {
+    /// The definition of a kind.
+    Kind(Box<KindObject>),
+    /// A training runtime.
+    Runtime(Box<RuntimeObject>),
+}
+
+/// Reads all definitions and training runtimes of some files (`-` is standard input), or returns the problems of all files.
+pub fn read_definitions(files: &[String]) -> Result<Vec<Definition>, Failure> {
+    super::read_each(files, |written| {
+        if written.text("kind") == Some(RUNTIME_KIND) && manifest::runtimes::is_runtime(written) {
+            return runtime(written).map(|runtime| Definition::Runtime(Box::new(runtime)));
+        }
+        written.check_kind(&[WORKLOAD_KIND, RUNTIME_KIND])?;
+        let kind: KindObject = written.parse()?;
+        let errors = kind.spec.problems(kind.metadata.name.as_str());
+        if errors.is_empty() { Ok(Definition::Kind(Box::new(object(written)?))) } else { Err(written.locate(errors)) }
+    })
+}
+
+/// Reads a training runtime as kubectl would, without the metadata that a cluster has added.
+fn runtime(written: &Object<'_>) -> Result<RuntimeObject, Vec<Problem>> {
+    let (name, spec) = manifest::runtimes::read(written)?;
+    let invalid =
+        |error: BadName| written.locate([SpecError { field: "metadata.name".into(), problem: error.to_string() }]);
+    let metadata = Metadata::named(WorkloadName::new(name).map_err(invalid)?, None);
+    Ok(RuntimeObject { api_version: RUNTIME_API.into(), kind: RUNTIME_KIND.into(), metadata, spec, status: None })
 }
 
 fn object<T: ConfigObject>(written: &Object<'_>) -> Result<T, Vec<Problem>> {

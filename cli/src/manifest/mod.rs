@@ -4,24 +4,55 @@ pub mod config;
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use manifest::{Context, MAX_BYTES, Object, Problem, Source};
 pub use manifest::{Digests, Entry, make_absolute};
+use protocol::kinds::{Catalog, KindSpec};
+use tidewater_client::ClientError;
 
 use crate::args::Global;
 use crate::exit::Failure;
+use crate::server::{PATIENCE_TO_READ, connect};
 
 /// Reads the workloads of all files (`-` is standard input), or returns the problems of all files.
-/// It asks the server only about GPU models that it doesn't know.
-pub async fn read(files: &[String], global: &Global) -> Result<Vec<Entry>, Failure> {
+/// It asks the server only about kinds, training runtimes and GPU models that it doesn't know.
+pub async fn read(files: &[String], global: &Global) -> anyhow::Result<Vec<Entry>> {
+    read_with(files, None, global).await
+}
+
+/// Does the same with one definition in place of the fleet's.
+pub async fn read_with(files: &[String], kind: Option<&KindSpec>, global: &Global) -> anyhow::Result<Vec<Entry>> {
     let (sources, problems) = sources(files);
-    let context = Context { namespace: global.namespace.as_ref().map(|name| (name, "--namespace")), models: None };
-    let entries = workloads(&sources, problems, context)?;
+    let namespace = global.namespace.as_ref().map(|name| (name, "--namespace"));
+    let read = |catalog: &Catalog, models: Option<&_>| {
+        workloads(&sources, problems.clone(), Context { namespace, models, catalog: Some(catalog) })
+    };
+    let mut catalog = Catalog::new(Vec::from_iter(kind.cloned().map(Arc::new)), Default::default());
+    let mut entries = read(&catalog, None);
+    if catalog.has_missed() && kind.is_none() {
+        match fleet_catalog(global).await {
+            Ok(of_fleet) => catalog = of_fleet,
+            // Without the definitions, a job of an added kind would be left out as an object that is no job.
+            Err(error) if entries.is_ok() => return Err(error),
+            Err(_) => return Ok(entries?),
+        }
+        entries = read(&catalog, None);
+    }
+    let entries = entries?;
     if !entries.iter().any(|entry| entry.workload.spec.names_unlisted_model()) {
         return Ok(entries);
     }
     let models = crate::models::of_fleet(global).await;
-    workloads(&sources, vec![], Context { models: Some(&models), ..context })
+    Ok(read(&catalog, Some(&models))?)
+}
+
+async fn fleet_catalog(global: &Global) -> anyhow::Result<Catalog> {
+    match connect(global, PATIENCE_TO_READ)?.catalog().await {
+        // Coordinators before 0.3.0 have no definitions.
+        Err(ClientError::Refused { status, .. }) if status.code == 404 => Ok(Catalog::default()),
+        result => Ok(result?),
+    }
 }
 
 /// Reads the workloads of a file without a server.

@@ -36,7 +36,7 @@ fn used(users: String) -> (String, Tone) {
 }
 
 /// Formats the first few names, and the number of others.
-fn first_names(named: &[String], all: usize, out: &Out) -> String {
+pub(super) fn first_names(named: &[String], all: usize, out: &Out) -> String {
     let shown = if out.wide() { named.len() } else { named.len().min(NAMED) };
     let more = all.saturating_sub(shown);
     let more = (more > 0).then(|| format!("{more} more"));

@@ -6,6 +6,7 @@ pub mod capacity;
 pub mod clusters;
 pub mod data;
 pub mod explanation;
+pub mod kinds;
 pub mod log_text;
 pub mod nodes;
 pub mod obstacle;
@@ -66,7 +67,6 @@ impl Out {
     }
 
     /// Returns the properties of plain tables, without colours and wrapping.
-    #[cfg(feature = "server")]
     pub fn plain() -> Self {
         Self { format: Format::Table, colour: false, error_colour: false, width: None }
     }

@@ -79,6 +79,7 @@ pub fn sentence(obstacle: &Obstacle) -> String {
             )
         }
         other @ (Obstacle::TooDear { .. }
+        | Obstacle::NoKind { .. }
         | Obstacle::NoPrice { .. }
         | Obstacle::ElsewhereThan { .. }
         | Obstacle::NoCopy { .. }

@@ -48,7 +48,7 @@ pub fn row(workload: &WorkloadObject, wide: bool, namespaces: bool) -> Vec<(Stri
     row.extend([
         cell(&workload.metadata.name),
         phase_cell(workload),
-        known(workload.spec.framework().ok()),
+        status.and_then(|s| s.kind.as_ref()).map_or_else(|| known(workload.spec.framework().ok()), cell),
         cell(Gpus(needs.gpu_milli)),
         known(status.and_then(|s| s.cluster.as_ref())),
         known(
@@ -113,6 +113,12 @@ pub fn page(workload: &WorkloadObject, out: &Out) -> String {
     field("Phase", phase_of(workload).to_owned());
     if let Some(status) = &workload.status {
         field("Message", status.message.clone());
+        status.kind.iter().for_each(|kind| field("Kind", kind.clone()));
+        if let Some(serving) = &status.serving {
+            let ready = if serving.ready { "yes" } else { "no" };
+            field("Ready", format!("{ready} ({} of {} pods)", serving.ready_pods, serving.desired_pods));
+            serving.addresses.iter().for_each(|address| field("Address", address.clone()));
+        }
         if let Some(notice) = status.attempts.last().and_then(|attempt| attempt.notice.clone()) {
             field("Notice", notice);
         }
@@ -163,7 +169,8 @@ fn section(out: &Out, title: &str, table: &Table) -> String {
     format!("\n{}\n{}", out.heading(&format!("{title}:")), table.indented(out))
 }
 
-fn gang(workload: &WorkloadObject) -> Table {
+/// Returns the groups of a workload.
+pub fn gang(workload: &WorkloadObject) -> Table {
     let mut table = Table::new(&["GROUP", "#COUNT", "#CPU", "#MEMORY", "#GPUS", "MODELS"]);
     let elastic: Vec<_> = workload.spec.elastic().collect();
     for group in workload.spec.gang() {

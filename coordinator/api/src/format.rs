@@ -184,6 +184,7 @@ pub fn message(workload: &Workload, reason: Option<&Waiting>) -> String {
     }
     let last = workload.attempts.last();
     match (workload.phase, last) {
+        (Phase::Queued, _) if workload.spec.is_scaled_to_zero() => "scaled to 0".into(),
         (Phase::Queued, _) if workload.spec.hold => "on hold until it is released".into(),
         (Phase::Queued, _) => reason.map_or_else(|| "queued".into(), waiting),
         (Phase::Unknown, Some(a)) => {
@@ -193,6 +194,7 @@ pub fn message(workload: &Workload, reason: Option<&Waiting>) -> String {
         (_, Some(a)) => {
             let last = format!("attempt {} on {}: {}", a.number, a.cluster, attempt(a));
             let more = workload.given_up().or(workload.failed_idle()).cloned().or_else(|| workload.timed_out());
+            let more = more.map(|why| why.to_string()).or_else(|| engine::plan::describe_serving(workload));
             more.map_or_else(|| last.clone(), |why| format!("{last}; {why}"))
         }
         (other, None) => other.to_string().to_lowercase(),

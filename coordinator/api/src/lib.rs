@@ -340,9 +340,13 @@ async fn unknown_path(uri: Uri) -> ApiError {
 }
 
 async fn unsupported_method(api: Api, method: Method, uri: Uri, path: MatchedPath) -> ApiError {
+    // These routes match any group, whether or not an administrator has added it.
+    if path.as_str().contains("{group}") {
+        return unknown_path(uri).await;
+    }
     let routes = api.routes().at(path.as_str());
     let remedy = match routes.first().map(|route| route.kind) {
-        Some("pods" | "events") => "pods and events only show a workload: change or delete that instead".to_owned(),
+        Some("events") => "events only show a workload: change or delete that instead".to_owned(),
         Some("namespaces") if method == Method::DELETE => {
             "every namespace exists: empty one with `kubectl delete wl --all -n NAME`".to_owned()
         }

@@ -1,17 +1,17 @@
 //! Conversion of the engine's state into objects of the API. A read only copies what is needed
 //! ([`WorkloadCopy`]) on the core's thread; the conversion runs elsewhere.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use engine::reasons::Waiting;
 use engine::state::{Attempt, Cluster, Cordon, Drain, DrainEffect, TimelineEntry, Workload};
 use protocol::api::{
     API_VERSION, AttemptStatus, ClusterObject, ClusterStatus, CordonStatus, DeviceStatus, DrainStatus, Metadata,
-    MomentStatus, NodeStatus, SizeStatus, TaskOf, WorkloadObject, WorkloadStatus,
+    MomentStatus, NodeStatus, ServingStatus, SizeStatus, TaskOf, WorkloadObject, WorkloadStatus,
 };
 use protocol::capacity::DeviceState;
-use protocol::control::{AttemptState, GroupPlacement};
+use protocol::control::{AttemptState, ClusterInfo, GroupPlacement};
 use protocol::identity::Identity;
 use protocol::ids::{ClusterName, NodeName, Region, Uid, WorkloadKey, WorkloadName};
 use protocol::placement::members;
@@ -124,7 +124,9 @@ impl WorkloadCopy {
     /// Returns its status.
     pub fn status(&self) -> WorkloadStatus {
         let workload = &self.workload;
-        let is_resized = |attempt: &&Attempt| workload.elastic_size().is_some() || !attempt.before_returns.is_empty();
+        let is_resized = |attempt: &&Attempt| {
+            workload.elastic_size().is_some() || workload.spec.is_serving() || !attempt.before_returns.is_empty()
+        };
         let mut status = WorkloadStatus {
             submitted_by: workload.submitter.as_ref().map(|submitter| submitter.qualified_name()),
             phase: workload.phase.to_string(),
@@ -150,6 +152,8 @@ impl WorkloadCopy {
             task_of: workload.task.as_ref().map(|task| TaskOf { workload: task.parent.clone(), index: task.index }),
             completions: task_status::completions(workload).filter(|_| workload.runs.is_none()),
             schedule: super::workloads::schedules::status(workload),
+            kind: workload.spec.defined_kind().map(|kind| kind.kind.clone()),
+            serving: workload.live_attempt().filter(|_| workload.spec.is_serving()).map(|live| serving(workload, live)),
         };
         if let Some(veil) = &self.veil {
             let stops =
@@ -177,6 +181,7 @@ fn without_new_fields(mut spec: WorkloadSpec) -> WorkloadSpec {
     if let Some(batch) = &mut spec.batch {
         batch.launcher = None;
     }
+    spec.objects.retain(|object| !object.shapes_gang() && object.exposed_as().is_none());
     WorkloadSpec {
         volumes: vec![],
         pod_template: None,
@@ -201,6 +206,16 @@ pub fn gang_resources(spec: &WorkloadSpec) -> Resources {
 fn placed_resources(attempt: &Attempt) -> Resources {
     let all = |group: &GroupPlacement| group.each.times(u64::from(members(group)));
     attempt.placement.iter().fold(Resources::ZERO, |sum, group| sum + all(group))
+}
+
+fn serving(workload: &Workload, attempt: &Attempt) -> ServingStatus {
+    let report = attempt.object.as_deref();
+    ServingStatus {
+        ready: attempt.stop.is_none() && report.is_some_and(|report| report.is_ready),
+        ready_pods: report.map_or(0, |report| report.ready_pods),
+        desired_pods: workload.spec.gang().iter().map(|group| group.count).sum(),
+        addresses: report.map(|report| report.addresses.clone()).unwrap_or_default(),
+    }
 }
 
 fn attempt(workload: &Workload, attempt: &Attempt) -> AttemptStatus {
@@ -251,6 +266,7 @@ pub fn cluster(view: &View<'_>, cluster: &Cluster, tenant: Option<&Session>) -> 
             phase: ClusterPhase::of(view, cluster).as_str().into(),
             region: cluster.info.region.clone(),
             frameworks: cluster.info.frameworks.clone(),
+            kinds: kinds_of(&cluster.info),
             nodes: usize::try_from(all.nodes).unwrap_or(usize::MAX),
             gpus: supplies.iter().filter_map(|(sku, s)| Some((sku.clone()?, s.gpus))).collect(),
             total: all.total,
@@ -273,6 +289,12 @@ pub fn cluster(view: &View<'_>, cluster: &Cluster, tenant: Option<&Session>) -> 
                 .map(|cordon| cordon_status(view, (name, None), cordon, view.state.live_in(name), tenant)),
         },
     }
+}
+
+/// Returns the kinds of manifests that a cluster runs. Agents announce those of frameworks separately.
+fn kinds_of(cluster: &ClusterInfo) -> Vec<String> {
+    let of_frameworks = cluster.manifests.iter().map(|framework| framework.kind().resource());
+    BTreeSet::from_iter(of_frameworks.chain(cluster.kinds.iter().cloned())).into_iter().collect()
 }
 
 /// Warns if the certificate of a cluster's agent expires soon.

@@ -16,6 +16,7 @@ mod api_fleet;
 mod api_history;
 mod api_issuer;
 mod api_job_status;
+mod api_kinds;
 mod api_kubernetes;
 mod api_manifests;
 mod api_metrics;

@@ -228,7 +228,7 @@ async fn ended_attempt_log_is_split_by_pod() {
 async fn method_not_allowed_suggests_fix() {
     let (_core, api) = start(Settings::default()).await;
     for (path, remedy) in [
-        ("/api/v1/namespaces/default/pods/a-0", "change or delete that"),
+        ("/api/v1/namespaces/default/events/a.0", "change or delete that"),
         ("/api/v1/namespaces/default", "kubectl delete wl --all"),
         ("/upgrade", "use GET or POST"),
     ] {

@@ -83,6 +83,7 @@ impl Fleet {
                 landed: vec![],
                 at,
                 progress: None,
+                object: None,
             };
             self.apply(Command::Report { cluster, report });
             attempt

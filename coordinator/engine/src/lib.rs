@@ -15,6 +15,7 @@ pub mod capacity;
 pub mod closed_nodes;
 pub mod commands;
 pub mod data;
+pub mod definitions;
 pub mod effects;
 pub mod facts;
 pub mod level;

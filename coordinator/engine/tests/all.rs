@@ -35,6 +35,7 @@ mod restored;
 mod retention;
 mod rules;
 mod schedules;
+mod serving;
 mod shares;
 mod stories;
 mod support;

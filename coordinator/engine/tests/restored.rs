@@ -229,7 +229,16 @@ fn cluster_index(name: &ClusterName) -> usize {
 }
 
 fn new_report(attempt: AttemptId, state: AttemptState) -> AttemptReport {
-    AttemptReport { attempt, revision: 1, state, resized: None, landed: vec![], at: UnixMs(0), progress: None }
+    AttemptReport {
+        attempt,
+        revision: 1,
+        state,
+        resized: None,
+        landed: vec![],
+        at: UnixMs(0),
+        progress: None,
+        object: None,
+    }
 }
 
 /// Takes a backup after the operations in `before`, and restores it after those in `since`.

@@ -74,6 +74,7 @@ fn joined(fleet: &Fleet) -> State {
             prices: vec![],
             separates_jobs: false,
             features: Default::default(),
+            kinds: Default::default(),
         };
         let command =
             Command::Join { info, incarnation: Incarnation(1), last_command: CommandNumber(0), attempts: vec![] };

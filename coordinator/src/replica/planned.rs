@@ -39,6 +39,9 @@ pub(super) fn planned(command: &Command) -> Option<PlannedCommand> {
         | Command::Submit { .. }
         | Command::SubmitList { .. }
         | Command::Reschedule(_)
+        | Command::Revise(_)
+        | Command::SetKind { .. }
+        | Command::SetRuntime { .. }
         | Command::Join { .. }
         | Command::Report { .. }
         | Command::LoseCluster { .. }

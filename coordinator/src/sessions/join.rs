@@ -117,6 +117,7 @@ mod tests {
             at: UnixMs(0),
             landed: vec![],
             progress: Some(Box::new(progress)),
+            object: None,
         };
         let mut reports = vec![report; 10];
         reports[9].state = AttemptState::Stopped;
@@ -135,6 +136,7 @@ mod tests {
             at: UnixMs(0),
             landed: vec![LandedGroup { group: "w".parse().unwrap(), nodes: vec![share; 100] }],
             progress: None,
+            object: None,
         };
         let count = MAX_PROPOSAL_BYTES / 5_000;
         let reports = shortened(vec![report; count]);

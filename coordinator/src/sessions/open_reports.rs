@@ -70,6 +70,7 @@ mod tests {
             landed: vec![],
             at: UnixMs(0),
             progress: None,
+            object: None,
         };
         let mut open = OpenReports::default();
         let taken = (0..2 * MAX_OPEN as u128).filter(|workload| open.open(&one, &report(*workload))).count();

@@ -24,6 +24,7 @@ fn info(name: &ClusterName) -> ClusterInfo {
         prices: vec![],
         separates_jobs: false,
         features: Default::default(),
+        kinds: Default::default(),
     }
 }
 
@@ -51,6 +52,7 @@ fn report(revision: u64) -> AttemptReport {
         landed: vec![],
         at: UnixMs(0),
         progress: None,
+        object: None,
     }
 }
 

@@ -30,9 +30,9 @@ rules:
   - apiGroups: [node.k8s.io]
     resources: [runtimeclasses]
     verbs: [list, watch]
-  # Attempts in all namespaces. The agent creates pods only as dry runs, and for Spark drivers
-  # without a Spark operator. Controllers create all others. `patch` gives a gated pod its node and
-  # removes the gate, and a policy forbids anything else.
+  # Attempts in all namespaces. The agent creates pods only as dry runs, for bare Pods, and for
+  # Spark drivers without a Spark operator. Controllers create all others. `patch` gives a gated pod
+  # its node and removes the gate, and a policy forbids anything else.
   - apiGroups: [""]
     resources: [pods]
     verbs: [create, deletecollection, get, list, patch, watch]
@@ -63,16 +63,39 @@ rules:
   - apiGroups: [ray.io]
     resources: [rayjobs]
     verbs: [create, delete, get, list, watch]
-  # KubeRay creates them. `update` changes the number of workers of elastic workloads.
-  - apiGroups: [ray.io]
-    resources: [rayclusters]
-    verbs: [delete, list, update]
   - apiGroups: [sparkoperator.k8s.io]
     resources: [sparkapplications]
     verbs: [create, delete, get, list, watch]
-  # Checks whether Spark drivers may create their executors.
+  # The other kinds that finish. A policy confines these and the next rights to the objects of attempts.
+  - apiGroups: [kubeflow.org]
+    resources: [mpijobs, pytorchjobs]
+    verbs: [create, delete, get, list, watch]
+  - apiGroups: [jobset.x-k8s.io]
+    resources: [jobsets]
+    verbs: [create, delete, get, list, watch]
+  - apiGroups: [trainer.kubeflow.org]
+    resources: [trainjobs]
+    verbs: [create, delete, get, list, watch]
+  - apiGroups: [trainer.kubeflow.org]
+    resources: [trainingruntimes]
+    verbs: [create, delete, get, list]
+  # The kinds that serve. `update` scales them and rolls out changes, and resizes elastic Ray jobs.
+  - apiGroups: [apps]
+    resources: [deployments, statefulsets]
+    verbs: [create, delete, get, list, update, watch]
+  - apiGroups: [leaderworkerset.x-k8s.io]
+    resources: [leaderworkersets]
+    verbs: [create, delete, get, list, update, watch]
+  - apiGroups: [ray.io]
+    resources: [rayclusters, rayservices]
+    verbs: [create, delete, get, list, update, watch]
+  # Proves that a pod belongs to a Deployment.
+  - apiGroups: [apps]
+    resources: [replicasets]
+    verbs: [get]
+  # Checks which kinds the agent may create, and whether Spark drivers may create their executors.
   - apiGroups: [authorization.k8s.io]
-    resources: [subjectaccessreviews]
+    resources: [selfsubjectrulesreviews, subjectaccessreviews]
     verbs: [create]
   # The reason why a Job has no pods or a pod does not start, and Karpenter's spot interruptions.
   - apiGroups: [""]

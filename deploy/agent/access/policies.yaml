@@ -1,6 +1,6 @@
 # Generated from deploy/chart by deploy/generate. Do not edit.
 # What the agent must not do, although rights can't exclude it: run jobs in the namespaces of a
-# control plane, whose keys and service accounts a job there could use, and change the Secrets of
+# control plane, whose keys and service accounts a job there could use, and change the objects of
 # others. The API server enforces it, so it holds even for someone with the agent's token. The names
 # of the agent's service account and of Tidewater's namespaces are part of the expressions: a
 # kustomization that changes them has to patch these too.
@@ -22,12 +22,26 @@ spec:
           - jobs
           - networkpolicies
           - pods
-          - rayclusters
           - rayjobs
           - resourceclaimtemplates
           - secrets
           - services
           - sparkapplications
+        scope: Namespaced
+      - apiGroups: [apps, jobset.x-k8s.io, kubeflow.org, leaderworkerset.x-k8s.io, ray.io, trainer.kubeflow.org]
+        apiVersions: ["*"]
+        operations: [CREATE, UPDATE]
+        resources:
+          - deployments
+          - jobsets
+          - leaderworkersets
+          - mpijobs
+          - pytorchjobs
+          - rayclusters
+          - rayservices
+          - statefulsets
+          - trainingruntimes
+          - trainjobs
         scope: Namespaced
   matchConditions:
     - name: is-the-agent
@@ -39,6 +53,41 @@ spec:
     - expression: >-
         !request.namespace.startsWith('kube-') && !(request.namespace in ['tidewater', 'tidewater-nodes'])
       messageExpression: "'namespace ' + request.namespace + ' belongs to a control plane, so no jobs may run there'"
+      reason: Forbidden
+---
+# Without this, the agent could replace the pods of any Deployment with its own.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: tidewater-agent-objects
+  labels:
+    app.kubernetes.io/name: tidewater
+    app.kubernetes.io/component: agent
+spec:
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [apps, jobset.x-k8s.io, kubeflow.org, leaderworkerset.x-k8s.io, ray.io, trainer.kubeflow.org]
+        apiVersions: ["*"]
+        operations: [CREATE, DELETE, UPDATE]
+        resources:
+          - deployments
+          - jobsets
+          - leaderworkersets
+          - mpijobs
+          - pytorchjobs
+          - rayclusters
+          - rayservices
+          - statefulsets
+          - trainingruntimes
+          - trainjobs
+        scope: Namespaced
+  matchConditions:
+    - name: is-the-agent
+      expression: request.userInfo.username == 'system:serviceaccount:tidewater:agent'
+  validations:
+    - expression: >-
+        [object, oldObject].all(one, one == null || one.metadata.?labels[?'tidewater.dev/attempt'].hasValue())
+      message: the agent may only create, change and delete the objects of its attempts
       reason: Forbidden
 ---
 apiVersion: admissionregistration.k8s.io/v1
@@ -120,6 +169,17 @@ metadata:
     app.kubernetes.io/component: agent
 spec:
   policyName: tidewater-agent-namespaces
+  validationActions: [Deny]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: tidewater-agent-objects
+  labels:
+    app.kubernetes.io/name: tidewater
+    app.kubernetes.io/component: agent
+spec:
+  policyName: tidewater-agent-objects
   validationActions: [Deny]
 ---
 apiVersion: admissionregistration.k8s.io/v1

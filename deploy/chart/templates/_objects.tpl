@@ -74,3 +74,22 @@ kustomize.toolkit.fluxcd.io/prune: disabled
 {{- if .Values.monitoring.poolMetrics }}true{{ end }}
 {{- else if and .Values.monitoring.monitors.enabled .Values.networkPolicy.enabled (not (include "tidewater.hasHealthChecks" .)) }}true{{ end }}
 {{- end }}
+
+{{/* The rule of an admission policy for these operations on the built-in kinds that need no code of their own. */}}
+{{- define "tidewater.definedKinds" -}}
+- apiGroups: [apps, jobset.x-k8s.io, kubeflow.org, leaderworkerset.x-k8s.io, ray.io, trainer.kubeflow.org]
+  apiVersions: ["*"]
+  operations: {{ . }}
+  resources:
+    - deployments
+    - jobsets
+    - leaderworkersets
+    - mpijobs
+    - pytorchjobs
+    - rayclusters
+    - rayservices
+    - statefulsets
+    - trainingruntimes
+    - trainjobs
+  scope: Namespaced
+{{- end }}

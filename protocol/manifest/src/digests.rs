@@ -18,13 +18,13 @@ pub struct Digests {
 
 impl Digests {
     /// Sets the digests of objects, and drops contents that were sent before, or that `is_stored`. Claim
-    /// templates keep theirs, because the admission of each workload reads them.
+    /// templates and training runtimes keep theirs, because the admission of each workload reads them.
     pub fn send_once(&mut self, namespace: &Namespace, objects: &mut [Companion], is_stored: impl Fn(&str) -> bool) {
         for object in objects {
             let Some(content) = &object.content else { continue };
             let compute = || (content.clone(), sha256(content));
             object.digest = self.by_address.entry(Arc::as_ptr(content).addr()).or_insert_with(compute).1.clone();
-            if object.is_claim_template() {
+            if object.shapes_gang() {
                 continue;
             }
             if is_stored(&object.digest) || !self.sent.insert((namespace.clone(), object.digest.clone())) {

@@ -16,6 +16,7 @@ mod object;
 mod others;
 mod priority_classes;
 mod problem;
+pub mod runtimes;
 mod source;
 mod workloads;
 

@@ -4,8 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::ids::Namespace;
+use protocol::kinds::container_lists;
 use protocol::workload::{
-    Companion, CompanionKind, SpecError, WorkloadSpec, pod_templates, visit_claim_templates, visit_config_maps,
+    Companion, CompanionKind, NativeManifest, ONLY_CLUSTER_IP, SpecError, WorkloadSpec, pod_templates, unknown_kind,
+    visit_claim_templates, visit_config_maps,
 };
 use serde_json::Value;
 
@@ -14,9 +16,10 @@ use crate::entry::Entry;
 use crate::object::Object;
 use crate::priority_classes::{self, PriorityClasses};
 use crate::problem::{Problem, SHOWN};
+use crate::runtimes;
 
 /// Kinds that are not submitted, and what to do about them.
-pub const ADVICE: [(&[&str], &str); 6] = [
+pub const ADVICE: [(&[&str], &str); 7] = [
     (
         &["Secret"],
         "Tidewater stores no Secrets: create it in each cluster that may run the job, with `kubectl create secret` or \
@@ -36,9 +39,10 @@ pub const ADVICE: [(&[&str], &str); 6] = [
         "only a cluster's administrators grant rights: have it created in each cluster that may run the job",
     ),
     (
-        &["JobSet", "Pod", "RayCluster", "RayService", "PyTorchJob", "MPIJob"],
-        "Tidewater runs a Workload, Job, RayJob or SparkApplication: write it as one of them",
+        &["TrainingRuntime", "ClusterTrainingRuntime"],
+        "it comes along with the TrainJobs that name it. Administrators add one for all with `tidewater kinds apply`",
     ),
+    (&["WorkloadKind"], "administrators add kinds with `tidewater kinds apply`"),
 ];
 /// What to do about any other kind.
 pub const OTHER_ADVICE: &str =
@@ -63,6 +67,10 @@ pub(crate) struct Others {
     by_name: BTreeMap<(String, CompanionKind, String), usize>,
     /// Services by namespace and one label of their selector.
     by_label: BTreeMap<(String, String, String), Vec<usize>>,
+    /// The same by each label of their selector.
+    by_any_label: BTreeMap<(String, String, String), Vec<usize>>,
+    /// Training runtimes by name. The jobs that name them already have them.
+    runtimes: Vec<(String, usize)>,
     priority_classes: PriorityClasses,
     /// The error if there is no job at all.
     without_job: Option<Problem>,
@@ -74,8 +82,9 @@ impl Others {
     pub(crate) fn add(&mut self, object: &Object<'_>, default: &Namespace) -> Result<(), Vec<Problem>> {
         let (kind, value) = (object.text("kind").unwrap_or_default(), object.kubernetes()?);
         self.warnings.extend(object.warnings());
-        if self.without_job.is_none() || ADVICE[5].0.contains(&kind) {
-            let problem = format!("it is {kind:?}, and no other object is a job. {}", ADVICE[5].1);
+        let has_pods = !container_lists(&value).is_empty() && !runtimes::is_runtime(object);
+        if self.without_job.is_none() || has_pods {
+            let problem = format!("no object is a job. {}", unknown_kind(kind));
             self.without_job = object.locate([SpecError { field: "kind".into(), problem }]).pop();
         }
         if kind == priority_classes::KIND {
@@ -87,8 +96,12 @@ impl Others {
             Some(Ok(template)) if template.is_claim_template() => {
                 (Some(template), "no job of its namespace refers to it: name it in resourceClaimTemplateName".into())
             }
+            Some(Ok(service)) if service.exposed_as().is_some() => {
+                (Some(service), format!("it selects no serving workload, and {ONLY_CLUSTER_IP}; {OTHER_ADVICE}"))
+            }
             Some(Ok(companion)) => (Some(companion), format!("no job refers to it; {OTHER_ADVICE}")),
             Some(Err(why)) => (None, format!("{why}; {OTHER_ADVICE}")),
+            None if has_pods => (None, unknown_kind(kind)),
             None => (None, ADVICE.iter().find(|(kinds, _)| kinds.contains(&kind)).map_or(OTHER_ADVICE, |a| a.1).into()),
         };
         let name = value["metadata"]["name"].as_str().unwrap_or_default();
@@ -110,6 +123,9 @@ impl Others {
             self.by_name.insert(key, self.all.len());
             self.index_selector(namespace, &selector);
         }
+        if runtimes::is_runtime(object) {
+            self.runtimes.push((name.to_owned(), self.all.len()));
+        }
         self.all.push(Other { warning, companion, selector, is_used: false });
         Ok(())
     }
@@ -117,6 +133,7 @@ impl Others {
     /// Files the next object under the rarest label of its selector, so that a job looks at few.
     fn index_selector(&mut self, namespace: &str, selector: &Labels) {
         let keys = selector.iter().map(|(label, value)| (namespace.to_owned(), label.clone(), value.clone()));
+        keys.clone().for_each(|key| self.by_any_label.entry(key).or_default().push(self.all.len()));
         if let Some(rarest) = keys.min_by_key(|key| self.by_label.get(key).map_or(0, Vec::len)) {
             self.by_label.entry(rarest).or_default().push(self.all.len());
         }
@@ -147,6 +164,11 @@ impl Others {
                 spec.read_pods(&entry.workload.metadata.name);
             }
         }
+        let objects =
+            entries.iter().filter(|_| !self.runtimes.is_empty()).flat_map(|entry| &entry.workload.spec.objects);
+        let named: BTreeSet<&String> =
+            objects.filter(|object| object.kind == CompanionKind::TrainingRuntime).map(|object| &object.name).collect();
+        self.runtimes.iter().for_each(|(name, index)| self.all[*index].is_used = named.contains(name));
         let Some(first) = entries.first_mut() else { return self.without_job.into_iter().collect() };
         first.warnings.extend(self.warnings.into_iter().take(SHOWN));
         let mut unused = self.all.iter().filter(|other| !other.is_used);
@@ -172,7 +194,9 @@ impl Others {
         if let Some(template) = &entry.workload.spec.pod_template {
             visit_claim_templates(&mut template.object(), &mut add_claim);
         }
-        let Some(mut manifest) = entry.workload.spec.manifest.as_ref().map(|manifest| manifest.object()) else {
+        let spec = &entry.workload.spec;
+        let Some((mut manifest, kind)) = spec.pod_source().zip(spec.manifest.as_ref().and_then(NativeManifest::kind))
+        else {
             return found;
         };
         visit_claim_templates(&mut manifest, &mut add_claim);
@@ -183,13 +207,17 @@ impl Others {
         found.extend(subdomains.filter_map(|name| named(CompanionKind::Service, name)));
         let of_spark = ["driver", "executor"].map(|role| &manifest["spec"][role]["labels"]);
         for mut own in templates().map(|template| &template["metadata"]["labels"]).chain(of_spark).map(labels) {
-            if manifest["kind"] == "Job" {
-                own.extend(JOB_NAME.map(|label| (label.to_owned(), metadata.name.to_string())));
-            }
+            own.extend(kind.name_labels.iter().map(|label| (label.clone(), metadata.name.to_string())));
             let keys = own.iter().map(|(label, value)| (namespace.to_owned(), label.clone(), value.clone()));
             let selects = |index: &&usize| self.all[**index].selector.iter().all(|(k, v)| own.get(k) == Some(v));
             found.extend(keys.filter_map(|key| self.by_label.get(&key)).flatten().filter(selects));
         }
+        // The other labels of such a selector are the operator's too, which are unknown.
+        let by_name = kind.name_labels.iter().filter(|_| spec.defined_kind().is_some());
+        let keys = by_name.map(|label| (namespace.to_owned(), label.clone(), metadata.name.to_string()));
+        found.extend(keys.filter_map(|key| self.by_any_label.get(&key)).flatten());
+        let is_exposed = |index: &usize| self.all[*index].companion.as_ref().and_then(Companion::exposed_as).is_some();
+        found.retain(|index| spec.is_serving() || !is_exposed(index));
         found
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use protocol::workload::{Controls, NativeManifest, PRIORITY_ANNOTATION, SpecError, WorkloadSpec};
+use protocol::workload::{Controls, PRIORITY_ANNOTATION, SpecError, WorkloadSpec};
 use serde_json::json;
 
 use crate::object::Object;
@@ -34,7 +34,7 @@ impl PriorityClasses {
 
     /// Gives a workload the priority of its class, unless it states one.
     pub(crate) fn apply(&self, spec: &mut WorkloadSpec) {
-        let Some(manifest) = spec.manifest.as_ref().filter(|_| !self.0.is_empty() && spec.priority == 0) else {
+        let Some(manifest) = spec.manifest.as_mut().filter(|_| !self.0.is_empty() && spec.priority == 0) else {
             return;
         };
         let mut object = manifest.object();
@@ -44,7 +44,7 @@ impl PriorityClasses {
         let annotations = &mut object["metadata"]["annotations"];
         if priority == 0 && (annotations.is_null() || annotations.is_object()) {
             annotations[PRIORITY_ANNOTATION] = json!("0");
-            spec.manifest = Some(NativeManifest::new(&object));
+            manifest.set_object(&object);
         }
     }
 }

@@ -5,8 +5,9 @@ use std::path::Path;
 
 use protocol::api::{API_VERSION, ClientMetadata, Metadata, WorkloadObject, WorkloadStatus};
 use protocol::ids::{Namespace, Uid, WorkloadName};
+use protocol::kinds::Catalog;
 use protocol::sku::Sku;
-use protocol::workload::{NativeManifest, ScheduledKind, SpecError, WorkloadSpec, is_native, workload_of};
+use protocol::workload::{ScheduledKind, SpecError, WorkloadSpec, is_native, workload_in};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -15,6 +16,7 @@ use crate::entry::{Entry, NamePrefix, new_uid};
 use crate::object::Object;
 use crate::others::Others;
 use crate::problem::Problem;
+use crate::runtimes;
 use crate::source::{self, Source};
 
 /// What a reader knows besides the files.
@@ -24,6 +26,8 @@ pub struct Context<'a> {
     pub namespace: Option<(&'a Namespace, &'a str)>,
     /// The GPU models of the fleet. Without them, the names of models are not checked.
     pub models: Option<&'a BTreeSet<Sku>>,
+    /// The kinds and training runtimes of the fleet. Without them, only the built-in kinds are known.
+    pub catalog: Option<&'a Catalog>,
 }
 
 /// A workload with `metadata.generateName`.
@@ -56,12 +60,13 @@ pub fn read_workloads(sources: &[Source], context: Context<'_>) -> Result<Vec<En
     let default = Namespace::new("default").expect("a constant name is valid");
     let default = context.namespace.map_or(&default, |(namespace, _)| namespace);
     let (mut entries, mut places, mut problems) = (vec![], vec![], vec![]);
+    let catalog = runtimes::add_to(context.catalog.cloned().unwrap_or_default(), sources)?;
     let (mut others, mut first_uses) = (Others::default(), BTreeMap::new());
     let mut read = |source: &Source, object: Object<'_>| {
-        if is_other(&object) {
+        if is_other(&object, &catalog) {
             return others.add(&object, default);
         }
-        let mut entry = entry(&object, source.directory.as_deref(), context)?;
+        let mut entry = entry(&object, source.directory.as_deref(), context, &catalog)?;
         let Metadata { name, namespace, .. } = &mut entry.workload.metadata;
         let key = (namespace.get_or_insert_with(|| default.clone()).clone(), name.clone());
         let place = object.problem("", String::new());
@@ -86,24 +91,37 @@ pub fn read_workloads(sources: &[Source], context: Context<'_>) -> Result<Vec<En
 }
 
 /// Returns true for a Kubernetes object that is no job.
-fn is_other(object: &Object<'_>) -> bool {
+fn is_other(object: &Object<'_>, catalog: &Catalog) -> bool {
     let (Some(version), Some(kind)) = (object.text("apiVersion"), object.text("kind")) else { return false };
     match kind {
         // Kueue has a kind of this name, too.
         "Workload" => version.starts_with("kueue.x-k8s.io/"),
-        _ => version != API_VERSION && !is_native(kind),
+        _ => version != API_VERSION && !is_job(object, catalog),
     }
 }
 
-fn entry(object: &Object<'_>, directory: Option<&Path>, context: Context<'_>) -> Result<Entry, Vec<Problem>> {
-    let is_native = object.text("kind").is_some_and(is_native);
-    let mut entry = if is_native { native(object)? } else { own(object)? };
+/// Returns true for a Kubernetes object that is a job, or that is meant to be one and has a wrong `apiVersion`.
+fn is_job(object: &Object<'_>, catalog: &Catalog) -> bool {
+    let (version, kind) = (object.text("apiVersion").unwrap_or_default(), object.text("kind").unwrap_or_default());
+    is_native(kind) || catalog.kind(version, kind).is_some()
+}
+
+fn entry(
+    object: &Object<'_>,
+    directory: Option<&Path>,
+    context: Context<'_>,
+    catalog: &Catalog,
+) -> Result<Entry, Vec<Problem>> {
+    let is_native = is_job(object, catalog);
+    let mut entry = if is_native { native(object, catalog)? } else { own(object)? };
     let WorkloadObject { metadata, spec, .. } = &mut entry.workload;
+    spec.resolve_kind(catalog);
     let mut errors = spec.problems();
     if errors.is_empty() {
         errors = check::problems(spec);
     }
     errors.extend(spec.schedule_problems(&metadata.name));
+    errors.extend(spec.kind_problems(metadata.name.as_str()));
     errors.extend(metadata.of_client().iter().flat_map(ClientMetadata::problems));
     if let Some(models) = context.models {
         errors.extend(spec.resolve_models(models));
@@ -128,7 +146,7 @@ fn entry(object: &Object<'_>, directory: Option<&Path>, context: Context<'_>) ->
 }
 
 /// Reads a Kubernetes manifest as a workload.
-fn native(object: &Object<'_>) -> Result<Entry, Vec<Problem>> {
+fn native(object: &Object<'_>, catalog: &Catalog) -> Result<Entry, Vec<Problem>> {
     let mut manifest = object.kubernetes()?;
     let metadata = &manifest["metadata"];
     let is_unnamed = metadata["name"].is_null() || metadata["name"] == "";
@@ -137,7 +155,7 @@ fn native(object: &Object<'_>) -> Result<Entry, Vec<Problem>> {
     if let Some(prefix) = &prefix {
         manifest["metadata"]["name"] = json!(prefix.name(new_uid(), 0));
     }
-    let mut workload = workload_of(&manifest).map_err(|errors| object.locate(errors))?;
+    let mut workload = workload_in(&manifest, catalog).map_err(|errors| object.locate(errors))?;
     let mut warnings = vec![];
     if workload.spec.schedule.is_some() {
         // The coordinator gets only the template, so it can't warn of these.
@@ -148,9 +166,11 @@ fn native(object: &Object<'_>) -> Result<Entry, Vec<Problem>> {
                 object.problem(&format!("metadata.{field}"), "they are dropped: leave them out".into()).to_string(),
             );
         }
-    } else if let (Some(_), Value::Object(metadata)) = (&prefix, &mut manifest["metadata"]) {
+    } else if let (Some(_), Some(stored), Value::Object(metadata)) =
+        (&prefix, &mut workload.spec.manifest, &mut manifest["metadata"])
+    {
         metadata.remove("name");
-        workload.spec.manifest = Some(NativeManifest::new(&manifest));
+        stored.set_object(&manifest);
     }
     Ok(Entry { workload, prefix, warnings })
 }

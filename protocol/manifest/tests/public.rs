@@ -9,9 +9,9 @@ fn files(directory: &Path) -> Vec<PathBuf> {
     all.filter(|path| path.extension().is_some_and(|extension| extension == "yaml" || extension == "yml")).collect()
 }
 
-/// Returns true if an error is about a file that no API server accepts as a job.
+/// Returns true if an error is about a file that no API server accepts as a job, or that needs a fleet's definitions.
 fn is_no_job(error: &str) -> bool {
-    ["not YAML", "placeholder", "no other object is a job"].iter().any(|words| error.contains(words))
+    ["not YAML", "placeholder", "no object is a job", "`tidewater kinds"].iter().any(|words| error.contains(words))
 }
 
 #[test]

@@ -111,6 +111,27 @@ pub struct WorkloadStatus {
     /// The runs of a schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<ScheduleStatus>,
+    /// The kind of its manifest, such as `PyTorchJob`. Jobs, RayJobs and SparkApplications have their framework instead.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kind: Option<String>,
+    /// The state of a serving workload's live attempt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub serving: Option<ServingStatus>,
+}
+
+/// The state of a workload that runs until it is deleted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ServingStatus {
+    /// True if it can serve requests.
+    pub ready: bool,
+    /// The number of its pods that are ready.
+    pub ready_pods: u32,
+    /// The number of pods that its manifest asks for.
+    pub desired_pods: u32,
+    /// The addresses of the Services that select its pods. Those without an IP address are valid only in its cluster.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<String>,
 }
 
 /// The size of an elastic workload.
@@ -207,6 +228,9 @@ pub struct ClusterStatus {
     pub region: Region,
     /// The frameworks that it can run.
     pub frameworks: Vec<Framework>,
+    /// The kinds of manifests that it can run, such as `kubeflow.org/v1/pytorchjobs`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub kinds: Vec<String>,
     /// The number of nodes.
     pub nodes: usize,
     /// The number of GPUs by model and state.

@@ -153,6 +153,9 @@ name!(
     /// A data location: data that workloads read.
     DataName, "data location", dots: true);
 name!(
+    /// The definition of a kind, or a training runtime.
+    DefinitionName, "definition", dots: true);
+name!(
     /// An access binding.
     BindingName, "access binding", dots: true);
 

@@ -5,7 +5,7 @@ use std::fmt::{self, Display};
 
 use super::{
     GroupSpec, HeadSpec, MAX_DATA, MAX_DEPENDENCIES, MAX_GRACE_PERIOD, MAX_GROUPS, MAX_MEMBERS, MAX_TEXT,
-    MIN_FAILOVER_AFTER, MIN_IDLE_TIMEOUT, NativeManifest, OnClusterLoss, SpecError, WorkloadSpec, is_fixed,
+    MIN_FAILOVER_AFTER, MIN_IDLE_TIMEOUT, OnClusterLoss, SpecError, WorkloadSpec, is_fixed,
 };
 use crate::resources::Span;
 
@@ -16,7 +16,8 @@ impl WorkloadSpec {
         let mut bad = |field: String, problem: String| found.push(SpecError { field, problem });
         if let Err(e) = self.framework() {
             // A manifest reports all its errors, not only the first.
-            let native = self.manifest.as_ref().map(NativeManifest::problems).unwrap_or_default();
+            let native =
+                self.manifest.as_ref().map(|manifest| manifest.problems_with(&self.objects)).unwrap_or_default();
             if native.contains(&e) {
                 return native;
             }

@@ -1,5 +1,5 @@
-//! ConfigMaps, Services and ResourceClaimTemplates that come with a workload. They are created with each attempt, and
-//! deleted with it.
+//! ConfigMaps, Services, ResourceClaimTemplates and training runtimes that come with a workload. They are created with
+//! each attempt, and deleted with it.
 //!
 //! A sweep has thousands of jobs with the same ConfigMap. So the replicated state keeps each content once, and a
 //! stored specification has only its digest.
@@ -12,12 +12,15 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Value, json};
 
 use super::{WorkloadSpec, without_server};
+use crate::kinds::RUNTIME_API;
 use crate::kubernetes::is_dns_name;
 
 /// The most objects that come with one workload.
 pub const MAX_COMPANIONS: usize = 32;
 /// Their largest size together, in bytes of JSON. They must fit into the record of an attempt, with the manifest.
 pub const MAX_COMPANION_BYTES: usize = 256 * 1024;
+/// Why a workload that finishes can't have a Service of another type.
+pub const ONLY_CLUSTER_IP: &str = "a job that finishes may have only Services of the type ClusterIP";
 /// The version in which claim templates are stored and created.
 const CLAIM_API: &str = "resource.k8s.io/v1";
 
@@ -31,6 +34,10 @@ pub enum CompanionKind {
     /// A ResourceClaimTemplate.
     #[n(2, level = 7)]
     ResourceClaimTemplate,
+    /// The runtime of a TrainJob, with or without a namespace.
+    #[n(3, level = 7)]
+    #[serde(alias = "ClusterTrainingRuntime")]
+    TrainingRuntime,
 }
 
 /// An object that comes with a manifest. It is written as the Kubernetes object itself, or as `kind`, `name` and
@@ -54,7 +61,7 @@ impl Companion {
     /// It can't come with a workload. The message says why.
     pub fn new(object: &Value) -> Result<Self, String> {
         let kind = CompanionKind::deserialize(&object["kind"])
-            .map_err(|_| "its kind must be ConfigMap, Service or ResourceClaimTemplate")?;
+            .map_err(|_| "its kind must be ConfigMap, Service, ResourceClaimTemplate or TrainingRuntime")?;
         let name = object["metadata"]["name"].as_str().or(object["name"].as_str()).filter(|name| is_dns_name(name));
         let name = name.ok_or("it needs a name of a-z, 0-9, '-' and '.'")?.to_owned();
         if let Some(digest) = object["digest"].as_str() {
@@ -73,10 +80,11 @@ impl Companion {
                 Some(_) => return Err(format!("its apiVersion is not supported: write it for {CLAIM_API}")),
             }
             content["apiVersion"] = json!(CLAIM_API);
+        } else if kind == CompanionKind::TrainingRuntime {
+            (content["apiVersion"], content["kind"]) = (json!(RUNTIME_API), json!(kind));
         } else if let Some(spec) = content.get_mut("spec").and_then(Value::as_object_mut) {
-            let is_inside = spec.get("type").is_none_or(|kind| kind == "ClusterIP");
-            if !is_inside || spec.get("externalIPs").is_some_and(|all| !all.is_null()) {
-                return Err("a job may have only Services of the type ClusterIP, without externalIPs".into());
+            if spec.get("externalIPs").is_some_and(|all| !all.is_null()) {
+                return Err("a Service with externalIPs could take over the traffic of others".into());
             }
             // An exported Service has the address that it got in its cluster.
             spec.retain(|field, value| field != "clusterIPs" && (field != "clusterIP" || value == "None"));
@@ -87,6 +95,17 @@ impl Companion {
     /// Returns true for a ResourceClaimTemplate.
     pub fn is_claim_template(&self) -> bool {
         self.kind == CompanionKind::ResourceClaimTemplate
+    }
+
+    /// Returns true if the gang of its workload depends on its content.
+    pub fn shapes_gang(&self) -> bool {
+        matches!(self.kind, CompanionKind::ResourceClaimTemplate | CompanionKind::TrainingRuntime)
+    }
+
+    /// Returns the type of a Service, unless that is `ClusterIP`.
+    pub fn exposed_as(&self) -> Option<String> {
+        let service = (self.kind == CompanionKind::Service).then(|| self.object()).flatten()?;
+        service["spec"]["type"].as_str().filter(|kind| !matches!(*kind, "" | "ClusterIP")).map(str::to_owned)
     }
 
     /// Returns the Kubernetes object, or `None` if only the replicated state has it.
@@ -145,6 +164,9 @@ impl WorkloadSpec {
             companions_too_large(all.iter().flat_map(|one| &one.content).map(|text| text.len()).sum())
         {
             bad(field(), problem);
+        }
+        if let Some(index) = all.iter().position(|object| !self.is_serving() && object.exposed_as().is_some()) {
+            bad(format!("spec.objects[{index}]"), ONLY_CLUSTER_IP.into());
         }
         let mut names = BTreeSet::new();
         for (index, object) in all.iter().enumerate().filter(|(_, object)| !names.insert((object.kind, &object.name))) {

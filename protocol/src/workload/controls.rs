@@ -3,7 +3,8 @@
 
 use serde_json::Value;
 
-use super::{PRIORITY_ANNOTATION, QUEUE_LABEL, SpecError};
+use super::{NativeManifest, PRIORITY_ANNOTATION, QUEUE_LABEL, SpecError, field_path};
+use crate::kinds::{KindSpec, Pointer, kind_of};
 use crate::resources::Span;
 
 /// Kueue's label for a job's time limit.
@@ -14,7 +15,7 @@ const PRIORITY_CLASS_LABEL: &str = "kueue.x-k8s.io/priority-class";
 /// What a manifest asks of the coordinator.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Controls {
-    /// `spec.suspend`.
+    /// `spec.suspend`, or its kind's field for that.
     pub suspend: bool,
     /// True if it names a Kueue queue. Then `suspend` only means that it waits for admission.
     pub is_for_kueue: bool,
@@ -26,32 +27,37 @@ pub struct Controls {
     pub priority_class: Option<String>,
     /// The invalid values, which count as omitted. They name the manifest's own fields.
     pub problems: Vec<SpecError>,
-    ttl_field: &'static str,
+    ttl_field: String,
 }
 
 impl Controls {
-    /// Reads a manifest.
+    /// Reads a manifest of a built-in kind.
     pub fn of(object: &Value) -> Self {
+        Self::of_kind(kind_of(object).map(|kind| &**kind), object)
+    }
+
+    /// Reads a stored manifest.
+    pub fn of_manifest(manifest: &NativeManifest) -> Self {
+        Self::of_kind(manifest.kind(), &manifest.object())
+    }
+
+    /// Reads a manifest of a kind.
+    pub fn of_kind(kind: Option<&KindSpec>, object: &Value) -> Self {
         let mut problems = vec![];
         let mut check = |written: &Value, is_valid: bool, field: String, remedy: &str| {
             if !written.is_null() && !is_valid {
                 problems.push(SpecError { field, problem: remedy.into() });
             }
         };
-        let spec = &object["spec"];
         let labels = &object["metadata"]["labels"];
-        check(&spec["suspend"], spec["suspend"].is_boolean(), "spec.suspend".into(), "write true or false");
-
-        // A RayJob's `ttlSecondsAfterFinished` is for its Ray cluster. KubeRay keeps the RayJob.
-        let ttl_field = match object["kind"].as_str() {
-            Some("Job") => Some("ttlSecondsAfterFinished"),
-            Some("SparkApplication") => Some("timeToLiveSeconds"),
-            _ => None,
+        let field = |pointer: Option<&Pointer>| {
+            let value = pointer.and_then(|pointer| pointer.get(object, "")).unwrap_or(&Value::Null);
+            (value, field_path("", pointer.map_or("", Pointer::as_str)))
         };
-        let ttl = ttl_field.and_then(|name| {
-            check(&spec[name], spec[name].is_u64(), format!("spec.{name}"), "write whole seconds, 0 or more");
-            spec[name].as_u64()
-        });
+        let (suspend, suspend_field) = field(kind.and_then(|kind| kind.suspend.as_ref()));
+        check(suspend, suspend.is_boolean(), suspend_field, "write true or false");
+        let (ttl, ttl_field) = field(kind.and_then(|kind| kind.ttl.as_ref()));
+        check(ttl, ttl.is_u64(), ttl_field.clone(), "write whole seconds, 0 or more");
 
         let written = &labels[TIME_LIMIT_LABEL];
         let time_limit = written.as_str().and_then(|text| text.parse::<u32>().ok()).filter(|seconds| *seconds > 0);
@@ -61,13 +67,13 @@ impl Controls {
         let label = |name: &str| labels[name].as_str().filter(|text| !text.is_empty());
         let has_priority = !object["metadata"]["annotations"][PRIORITY_ANNOTATION].is_null();
         Self {
-            suspend: spec["suspend"] == true,
+            suspend: *suspend == true,
             is_for_kueue: label(QUEUE_LABEL).is_some(),
-            ttl: ttl.map(|seconds| Span(seconds.saturating_mul(1_000))),
+            ttl: ttl.as_u64().map(|seconds| Span(seconds.saturating_mul(1_000))),
             time_limit: time_limit.map(|seconds| Span(u64::from(seconds) * 1_000)),
             priority_class: label(PRIORITY_CLASS_LABEL).filter(|_| !has_priority).map(str::to_owned),
             problems,
-            ttl_field: ttl_field.unwrap_or_default(),
+            ttl_field,
         }
     }
 
@@ -80,11 +86,7 @@ impl Controls {
     pub fn unsupported(&self) -> Vec<SpecError> {
         let all = [
             (self.holds(), "spec.suspend".to_owned(), "the job runs now: submit it when it should"),
-            (
-                self.ttl.is_some(),
-                format!("spec.{}", self.ttl_field),
-                "the record stays: set spec.ttlAfterFinished of a workload",
-            ),
+            (self.ttl.is_some(), self.ttl_field.clone(), "the record stays: set spec.ttlAfterFinished of a workload"),
             (
                 self.time_limit.is_some(),
                 label_field(TIME_LIMIT_LABEL),

@@ -13,7 +13,7 @@ impl WorkloadSpec {
     /// Returns the demands of a group's pods on their nodes.
     pub fn constraints_of(&self, group: &GroupName) -> Option<Arc<PodConstraints>> {
         if let Some(manifest) = &self.manifest {
-            return manifest.gang()?.groups.iter().find(|need| need.name == *group)?.constraints.clone();
+            return manifest.all_groups().find(|need| need.name == *group)?.constraints.clone();
         }
         let mut constraints = self.pod_template.as_ref().and_then(|template| template.constraints_of(self, group));
         if !self.volumes.is_empty() {

@@ -24,7 +24,7 @@ impl WorkloadSpec {
 
     /// Returns the longest grace period of any member.
     pub fn longest_grace_period(&self) -> Span {
-        let groups = self.manifest.iter().filter_map(NativeManifest::gang).flat_map(|gang| &gang.groups);
+        let groups = self.manifest.iter().flat_map(NativeManifest::all_groups);
         let longest = groups.map(|group| self.grace_period_of(&group.name)).max();
         longest.or(self.grace_period).unwrap_or(GRACE_PERIOD)
     }

@@ -39,7 +39,9 @@ use crate::sku::Sku;
 pub use array::{ArraySpec, MAX_TASKS, Task};
 pub use array_option::BadArray;
 pub use clusters::ClusterSpec;
-pub use companions::{Companion, CompanionKind, MAX_COMPANION_BYTES, MAX_COMPANIONS, companions_too_large};
+pub use companions::{
+    Companion, CompanionKind, MAX_COMPANION_BYTES, MAX_COMPANIONS, ONLY_CLUSTER_IP, companions_too_large,
+};
 pub use controls::Controls;
 pub use features::{Feature, Features};
 pub use grace::{GRACE_PERIOD, GRACE_VARIABLE, MAX_GRACE_PERIOD};
@@ -49,9 +51,10 @@ pub use native::{
     DEFAULT_REQUESTS_ANNOTATION, DefaultRequests, INTERACTIVE_MODE, MAIN_CONTAINER, MAX_NATIVE, MAX_POD_TEMPLATE,
     NativeGang, NativeManifest, POOL_LABEL, PRIORITY_ANNOTATION, PodTemplate, QUEUE_LABEL, RESTART_ANNOTATION, Restart,
     RunPolicy, SuccessRule, VALIDATE_ANNOTATION, field_path, is_native, memory_beside_heap, native_kind, pod_templates,
-    priority_class_uses, spark_container, visit_claim_templates, visit_config_maps, without_server, workload_of,
+    priority_class_uses, spark_container, train_job, unchecked_workload_of, unknown_kind, visit_claim_templates,
+    visit_config_maps, without_server, workload_in, workload_of,
 };
-pub use object_name::{BadObjectName, MAX_RAY_JOB_NAME, check_object_name};
+pub use object_name::{BadObjectName, check_name_of_kind, check_object_name};
 pub use placement::{PlacementSpec, RegionSpec, Spread, Wanted, ZoneSpec};
 pub use ray_version::RAY_WITH_TOKENS;
 pub use schedule::{
@@ -104,8 +107,8 @@ pub struct WorkloadSpec {
     /// Plain processes, each with a rank.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub batch: Option<BatchSpec>,
-    /// The manifest of a Kubernetes `RayJob`, `SparkApplication` or `Job`. The workload has its
-    /// name and namespace.
+    /// The manifest of a Kubernetes object, such as a `Job`, a `PyTorchJob` or a `Deployment`. The object gets the
+    /// workload's name and namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub manifest: Option<NativeManifest>,
     /// The constraints and preferences for its placement.
@@ -529,7 +532,7 @@ impl WorkloadSpec {
             // errors if it is known to have some.
             ([Some(_), None], Some(manifest)) => match manifest.gang() {
                 Some(gang) => Ok(gang.framework),
-                None => match manifest.problems().into_iter().next() {
+                None => match manifest.problems_with(&self.objects).into_iter().next() {
                     Some(problem) => Err(problem),
                     None => bad("its manifest can't be read".into()),
                 },

@@ -1,45 +1,67 @@
-//! The names that a Job, RayJob or SparkApplication can have in a cluster.
+//! The names that an object can have in a cluster.
 
-use super::{Framework, native_kind};
-
-/// The longest DNS label or label value.
-const MAX_LABEL: usize = 63;
-/// The longest name of a `RayJob` that KubeRay accepts.
-pub const MAX_RAY_JOB_NAME: usize = 47;
+use super::Framework;
+use crate::kinds::KindSpec;
 
 /// Why an object can't have the name of its workload.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BadObjectName {
-    /// It is longer than this kind allows.
-    #[error("the name is too long for this {0}, so it gets a generated one: use at most {1} characters")]
-    TooLong(&'static str, usize),
+    /// It is longer than its kind allows.
+    TooLong(usize),
     /// It has a dot.
-    #[error("host names can't have dots, so this {0} gets a generated name: use '-' instead")]
-    HasDot(&'static str),
+    HasDot,
     /// It begins with a digit.
-    #[error("the name of a {0} can't begin with a digit, so it gets a generated one: begin it with a letter")]
-    BeginsWithDigit(&'static str),
+    BeginsWithDigit,
 }
 
-/// Checks a workload's name against the rules of its manifest's kind. `indexes` are the completions of an Indexed Job,
-/// whose host names are `NAME-INDEX`.
+impl BadObjectName {
+    fn problem_and_remedy(self, kind: &str) -> (String, String) {
+        match self {
+            Self::TooLong(limit) => {
+                (format!("the name is too long for this {kind}"), format!("use at most {limit} characters"))
+            }
+            Self::HasDot => (format!("the host names of a {kind} can't have dots"), "use '-' instead".into()),
+            Self::BeginsWithDigit => {
+                (format!("the name of a {kind} can't begin with a digit"), "begin it with a letter".into())
+            }
+        }
+    }
+
+    /// Words it for an object that runs under another name.
+    pub fn as_warning(self, kind: &str) -> String {
+        let (problem, remedy) = self.problem_and_remedy(kind);
+        format!("{problem}, so it gets a generated name: {remedy}")
+    }
+
+    /// Words it for an object that is refused.
+    pub fn as_refusal(self, kind: &str) -> String {
+        let (problem, remedy) = self.problem_and_remedy(kind);
+        format!("{problem}: {remedy}")
+    }
+}
+
+/// Checks a workload's name against the rules of its framework's kind.
 ///
 /// # Errors
 /// The API server or the operator would reject the name.
 pub fn check_object_name(framework: Framework, name: &str, indexes: Option<u32>) -> Result<(), BadObjectName> {
-    let kind = native_kind(framework);
-    let limit = match (framework, indexes) {
-        (Framework::Ray, _) => MAX_RAY_JOB_NAME,
-        (Framework::Batch, Some(count)) => MAX_LABEL - format!("-{}", count.saturating_sub(1)).len(),
-        _ => MAX_LABEL,
-    };
-    let names_services = framework != Framework::Batch;
+    check_name_of_kind(framework.kind(), name, indexes)
+}
+
+/// Checks a name against the rules of a kind. `indexes` are the completions of an Indexed Job, whose host names are
+/// `NAME-INDEX`.
+///
+/// # Errors
+/// The API server or the operator would reject the name.
+pub fn check_name_of_kind(kind: &KindSpec, name: &str, indexes: Option<u32>) -> Result<(), BadObjectName> {
+    let suffix = indexes.map_or(0, |count| format!("-{}", count.saturating_sub(1)).len());
+    let limit = kind.max_name_length as usize - suffix;
     if name.len() > limit {
-        Err(BadObjectName::TooLong(kind, limit))
-    } else if name.contains('.') && (names_services || indexes.is_some()) {
-        Err(BadObjectName::HasDot(kind))
-    } else if names_services && name.starts_with(|first: char| first.is_ascii_digit()) {
-        Err(BadObjectName::BeginsWithDigit(kind))
+        Err(BadObjectName::TooLong(limit))
+    } else if name.contains('.') && (kind.names_hosts || indexes.is_some()) {
+        Err(BadObjectName::HasDot)
+    } else if kind.names_hosts && name.starts_with(|first: char| first.is_ascii_digit()) {
+        Err(BadObjectName::BeginsWithDigit)
     } else {
         Ok(())
     }

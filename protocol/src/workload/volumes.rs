@@ -130,7 +130,8 @@ impl WorkloadSpec {
         let is_shared = |claim: &String| self.volumes.iter().any(|volume| volume.shared && volume.claim == *claim);
         let own = self.volumes.iter().filter(|volume| !volume.read_only).map(|volume| &volume.claim);
         let of_template = self.pod_template.iter().flat_map(|template| template.written_claims());
-        !own.chain(of_template).all(is_shared)
+        let gang = self.manifest.as_ref().and_then(|manifest| manifest.gang());
+        gang.is_some_and(|gang| gang.keeps_volumes) || !own.chain(of_template).all(is_shared)
     }
 
     /// Returns the reason why a folder can't be mounted beside the secrets, the tokens and these volumes.

@@ -240,6 +240,7 @@ fn report(state: AttemptState) -> AttemptReport {
         landed: vec![],
         at: UnixMs(1_700_000_000_123),
         progress: None,
+        object: None,
     }
 }
 
@@ -256,6 +257,7 @@ pub fn agent_messages() -> Vec<(&'static str, AgentMessage)> {
             prices: vec![Price { sku: sku(), milli_per_gpu_hour: 2_500 }],
             separates_jobs: false,
             features: Default::default(),
+            kinds: Default::default(),
         },
         incarnation: Incarnation(42),
         last_command: CommandNumber(9),
@@ -297,7 +299,8 @@ pub fn coordinator_messages() -> Vec<(&'static str, CoordinatorMessage)> {
         task: None,
         progress: None,
     };
-    let resize = ResizeOrder { attempt: attempt(), placement: launch.placement.clone(), grace_ms: 10_000 };
+    let resize =
+        ResizeOrder { attempt: attempt(), placement: launch.placement.clone(), grace_ms: 10_000, manifest: None };
     let stop = |cause| Order::Stop(StopOrder { attempt: attempt(), cause, grace_ms: 10_000 });
     let command = |order| CoordinatorMessage::Command { number: CommandNumber(7), term: Term(3), order };
     vec![

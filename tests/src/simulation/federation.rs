@@ -111,6 +111,7 @@ fn config(place: usize, scenario: Scenario, random: &mut Random) -> AgentConfig 
         prices: vec![],
         separates_jobs: false,
         features: Features { arrays: has_tasks, run_policy: has_tasks, ..Features::default() },
+        kinds: Default::default(),
     };
     let nodes = (1..=random.between(2, 3)).map(|n| DeclaredNode {
         name: NodeName::new(format!("node-{n}")).expect("it is a name"),

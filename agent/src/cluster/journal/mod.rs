@@ -294,6 +294,7 @@ impl Journal {
                 landed: vec![],
                 at: unix,
                 progress: None,
+                object: None,
             };
             let progress = Progress { report, acked: 0, stop: None };
             let job = launch.as_ref().and_then(|launch| launch.job.clone());

@@ -90,7 +90,12 @@ impl World {
     /// Orders a size, and returns the nodes of the members that have to leave.
     fn resize(&mut self, members: &[u32]) -> Vec<String> {
         let placement = order(1, members, EACH.gpu_milli).placement;
-        let out = self.command(Order::Resize(Box::new(ResizeOrder { attempt: attempt(1), placement, grace_ms: 0 })));
+        let out = self.command(Order::Resize(Box::new(ResizeOrder {
+            attempt: attempt(1),
+            placement,
+            grace_ms: 0,
+            manifest: None,
+        })));
         let leaving = out.into_iter().find_map(|output| match output {
             Output::Resize { leaving, .. } => Some(leaving),
             _ => None,

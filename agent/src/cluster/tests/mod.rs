@@ -124,6 +124,7 @@ pub fn config() -> AgentConfig {
         prices: vec![],
         separates_jobs: false,
         features: Default::default(),
+        kinds: Default::default(),
     };
     let declared = |name| DeclaredNode {
         name: node(name),

@@ -218,7 +218,7 @@ fn new_leader_resumes_resize() {
     let recorded = || Input::SizeRecorded { attempt: attempt(1), number: CommandNumber(7) };
     assert_eq!(reports(&step(&mut agent, 20, recorded())), []);
     let Order::Launch(same) = launch(1, 2, 2) else { unreachable!() };
-    let same = ResizeOrder { attempt: attempt(1), placement: same.placement, grace_ms: 5 };
+    let same = ResizeOrder { attempt: attempt(1), placement: same.placement, grace_ms: 5, manifest: None };
     step(&mut agent, 30, command(R1, 7, 2, Order::Resize(Box::new(same))));
     step(&mut agent, 40, recorded());
     // A removed member keeps its devices until it is gone, and its rank is not reused.
@@ -228,7 +228,7 @@ fn new_leader_resumes_resize() {
     let said = reports(&step(&mut agent, 60, gone));
     assert!(said[0].1.resized.clone().unwrap().settled, "{said:?}");
     let Order::Launch(order) = launch(1, 3, 2) else { unreachable!() };
-    let order = ResizeOrder { attempt: attempt(1), placement: order.placement, grace_ms: 5 };
+    let order = ResizeOrder { attempt: attempt(1), placement: order.placement, grace_ms: 5, manifest: None };
     step(&mut agent, 70, command(R1, 10, 2, Order::Resize(Box::new(order))));
     assert_eq!(ranks(&agent.assignment(attempt(1)).unwrap().members), [0, 2, 3]);
 }
@@ -238,7 +238,12 @@ fn resize_settles_only_once_recorded() {
     let (mut agent, _) = leading_term(1, 2, vec![(launched(1, 3, 1, &[0, 1]), AttemptState::Running)]);
     connect(&mut agent, 0, R1, 2, 60_000);
     let Order::Launch(order) = launch(1, 2, 2) else { unreachable!() };
-    let order = Order::Resize(Box::new(ResizeOrder { attempt: attempt(1), placement: order.placement, grace_ms: 5 }));
+    let order = Order::Resize(Box::new(ResizeOrder {
+        attempt: attempt(1),
+        placement: order.placement,
+        grace_ms: 5,
+        manifest: None,
+    }));
     let settled = |out: &[Output]| reports(out).last().map(|(_, report)| report.resized.clone().unwrap().settled);
     assert_eq!(settled(&step(&mut agent, 10, command(R1, 7, 2, order.clone()))), Some(false));
     // Another coordinator leader sends it again until it is settled.

@@ -8,7 +8,7 @@ fn resize(workload: u128, a: u32, b: u32) -> Order {
     let mut placement = order.placement;
     placement[0].nodes.push(NodeShare { node: node("b"), members: b });
     placement[0].nodes.retain(|share| share.members > 0);
-    Order::Resize(Box::new(ResizeOrder { attempt: attempt(workload), placement, grace_ms: 1_000 }))
+    Order::Resize(Box::new(ResizeOrder { attempt: attempt(workload), placement, grace_ms: 1_000, manifest: None }))
 }
 
 /// Returns the number of held devices of a node.

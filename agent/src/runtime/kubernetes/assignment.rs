@@ -26,23 +26,47 @@ impl<'a> Occupant<'a> {
     }
 }
 
+/// The members of a group that have no pod, by node.
+struct Vacancies<'a>(BTreeMap<&'a str, u32>);
+
+impl<'a> Vacancies<'a> {
+    fn of(placement: &'a GroupPlacement, occupants: &[Occupant<'_>]) -> Self {
+        let mut free = Self(BTreeMap::new());
+        placement.nodes.iter().for_each(|share| *free.0.entry(share.node.as_str()).or_default() += share.members);
+        // A pod that landed outside the plan stands in for the member that it was released as.
+        let displaced: Vec<_> =
+            occupants.iter().filter(|pod| !pod.bound.or(pod.assigned).is_some_and(|node| free.take(node))).collect();
+        for node in displaced.into_iter().filter_map(|pod| pod.assigned) {
+            free.take(node);
+        }
+        free
+    }
+
+    fn take(&mut self, node: &str) -> bool {
+        self.0.get_mut(node).filter(|free| **free > 0).map(|free| *free -= 1).is_some()
+    }
+}
+
+fn nodes_by_rank(placement: &GroupPlacement) -> impl Iterator<Item = &NodeName> {
+    placement.nodes.iter().flat_map(|share| (0..share.members).map(|_| &share.node))
+}
+
+/// Returns the node of each member of a group that has no pod.
+pub(super) fn free_members<'a>(placement: &'a GroupPlacement, occupants: &[Occupant<'_>]) -> Vec<&'a NodeName> {
+    let mut free = Vacancies::of(placement, occupants);
+    let count = (placement.members() as usize).saturating_sub(occupants.len());
+    nodes_by_rank(placement).filter(|node| free.take(node.as_str())).take(count).collect()
+}
+
 /// Returns the waiting pods for which the placement has room, each with its node.
 pub(super) fn assign<'a>(
     placement: &'a GroupPlacement,
     occupants: &[Occupant<'_>],
     mut waiting: Vec<&'a Pod>,
 ) -> Vec<(&'a Pod, &'a str)> {
-    let by_rank: Vec<&str> =
-        placement.nodes.iter().flat_map(|share| (0..share.members).map(|_| share.node.as_str())).collect();
-    let mut free: BTreeMap<&str, u32> = BTreeMap::new();
-    by_rank.iter().for_each(|node| *free.entry(node).or_default() += 1);
-    let mut take = |node: &str| free.get_mut(node).filter(|free| **free > 0).map(|free| *free -= 1).is_some();
-
-    // A pod that landed outside the plan stands in for the member that it was released as.
-    let displaced: Vec<_> = occupants.iter().filter(|pod| !pod.bound.or(pod.assigned).is_some_and(&mut take)).collect();
-    for node in displaced.into_iter().filter_map(|pod| pod.assigned) {
-        take(node);
-    }
+    let by_rank: Vec<&str> = nodes_by_rank(placement).map(NodeName::as_str).collect();
+    let mut free = Vacancies::of(placement, occupants);
+    let mut take = |node: &str| free.take(node);
 
     // Timestamps have whole seconds. Within one, the length puts `exec-9` before `exec-10`.
     waiting.sort_by_key(|pod| {

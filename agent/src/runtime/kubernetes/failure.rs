@@ -284,7 +284,7 @@ pub(super) struct PodObstacle {
 /// Returns why a controller can't create pods, by the events of the object whose pods they are. Its
 /// last event counts, because the Job controller and KubeRay retry without end.
 pub(super) fn of_pod_creation(events: Vec<Event>) -> Option<PodObstacle> {
-    const REASONS: [&str; 3] = ["FailedCreate", "FailedToCreateHeadPod", "FailedToCreateWorkerPod"];
+    const REASONS: [&str; 4] = ["FailedCreate", "FailedCreatePod", "FailedToCreateHeadPod", "FailedToCreateWorkerPod"];
     let failures = events.into_iter().filter(|event| event.reason.as_deref().is_some_and(|r| REASONS.contains(&r)));
     let message = failures.max_by_key(|event| event.last_timestamp.as_ref().map(|at| at.0))?.message?;
     let class = if message.contains("exceeded quota") { FailureClass::Capacity } else { FailureClass::User };

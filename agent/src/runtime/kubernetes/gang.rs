@@ -15,9 +15,10 @@ use super::run_policy::rules::{JobRules, Retrier};
 pub(super) enum MemberRole {
     /// The attempt ends with it: a member of a batch gang, Ray's head or Spark's driver.
     Essential,
-    /// It is replaced, and the attempt needs the replacement: a Ray worker in a group of fixed size.
+    /// It is replaced, and the attempt needs the replacement: a Ray worker in a group of fixed size, or a pod of
+    /// a job whose kind is described by a definition.
     Replaceable,
-    /// The attempt goes on without it: a Spark executor, or a Ray worker in an elastic group.
+    /// The attempt goes on without it: a Spark executor, a Ray worker in an elastic group, or a pod of a service.
     Dispensable,
 }
 
@@ -41,9 +42,13 @@ pub(super) struct Gang {
 impl Gang {
     pub(super) fn of(order: &LaunchOrder) -> Self {
         let framework = order.spec.framework().unwrap_or(Framework::Batch);
+        let defined = order.spec.defined_kind();
+        let has_operator = defined.is_some_and(|kind| !kind.is_pod());
         let groups = order.placement.iter().map(|placement| {
             let least = order.spec.elastic().find(|(group, ..)| **group == placement.group).map(|(_, least, _)| least);
             let needs = match (framework, placement.group.as_str(), least) {
+                _ if order.spec.is_serving() => (MemberRole::Dispensable, 1),
+                _ if has_operator => (MemberRole::Replaceable, placement.members()),
                 (Framework::Batch, ..) | (Framework::Ray, "head", _) | (Framework::Spark, "driver", _) => {
                     (MemberRole::Essential, placement.members())
                 }
@@ -54,8 +59,8 @@ impl Gang {
             (placement.group.to_string(), needs)
         });
         let has_idle_timeout = order.spec.idle_timeout.is_some();
-        let is_batch = framework == Framework::Batch;
-        let object = order.spec.manifest.as_ref().filter(|_| is_batch).map(|job| job.object());
+        let is_batch = framework == Framework::Batch && !has_operator;
+        let object = order.spec.manifest.as_ref().filter(|_| is_batch && defined.is_none()).map(|job| job.object());
         let job = object.as_ref().and_then(|object| JobRules::of(order, &object["spec"])).map(Arc::new);
         let completions = match &job {
             Some(rules) => rules.completions.map(u64::from),

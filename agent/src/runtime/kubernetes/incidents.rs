@@ -60,7 +60,7 @@ impl Incidents {
             .or_else(|| failure::of_disruption(pod).map(|failure| (Cause::Disruption, failure)))
             .or_else(|| is_deleted_first.then(|| (Cause::Deletion, failure::of_deletion(pod))));
         let Some((cause, failure)) = found else { return };
-        if self.all.iter().any(|known| known.cause == cause && name_of(&known.pod) == name_of(pod)) {
+        if self.all.iter().any(|known| known.cause == cause && is_same(&known.pod, pod)) {
             return;
         }
         if self.all.len() == MAX_INCIDENTS {
@@ -71,11 +71,10 @@ impl Incidents {
         self.all.push(Arc::new(MemberIncident { pod: pod.clone(), cause, failure, seen_at: Instant::now() }));
     }
 
-    /// Updates the incident of a deleted pod that has exited with 0.
+    /// Updates the incidents of a deleted or evicted pod that has exited with 0.
     fn note_clean_exit(&mut self, pod: &Pod) {
-        let is_its =
-            |known: &&mut Arc<MemberIncident>| known.cause == Cause::Deletion && name_of(&known.pod) == name_of(pod);
-        if let Some(known) = self.all.iter_mut().find(is_its) {
+        let is_its = |known: &&mut Arc<MemberIncident>| is_same(&known.pod, pod);
+        for known in self.all.iter_mut().filter(is_its) {
             *known = Arc::new(MemberIncident { pod: pod.clone(), failure: known.failure.clone(), ..**known });
         }
     }
@@ -94,4 +93,9 @@ impl Incidents {
     pub(super) fn retain(&mut self, is_kept: impl Fn(&Pod) -> bool) {
         self.all.retain(|incident| is_kept(&incident.pod));
     }
+}
+
+/// Some operators give a replacement the name of its predecessor.
+fn is_same(one: &Pod, other: &Pod) -> bool {
+    name_of(one) == name_of(other) && one.metadata.uid == other.metadata.uid
 }

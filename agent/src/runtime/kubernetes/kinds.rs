@@ -1,6 +1,10 @@
 //! The kinds of objects that an attempt may consist of, and manifests of such objects.
 
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+
 use kube::core::ApiResource;
+use protocol::kinds::KindName;
 use serde_json::Value;
 
 /// An object to be created.
@@ -40,6 +44,10 @@ pub enum Kind {
     ResourceClaim,
     /// A Secret with one of the attempt's tokens.
     Secret,
+    /// The runtime that an attempt's TrainJob names.
+    TrainingRuntime,
+    /// A kind that only definitions name.
+    Other(&'static KindName),
 }
 
 impl Kind {
@@ -64,6 +72,21 @@ impl Kind {
     /// The kinds whose status shows an attempt's progress.
     pub const OWNERS: [Kind; 3] = [Kind::Job, Kind::RayJob, Kind::SparkApplication];
 
+    /// Returns the kind with these names.
+    pub fn named(names: &KindName) -> Self {
+        // Kinds are copied everywhere, and an agent meets only a few. So their names are never freed.
+        static OTHERS: Mutex<BTreeSet<&'static KindName>> = Mutex::new(BTreeSet::new());
+        let mut known = Kind::LISTED.into_iter().chain([Kind::TrainingRuntime]);
+        known.find(|kind| kind.plural() == names.plural && kind.api_version() == names.api_version).unwrap_or_else(
+            || {
+                let mut others = OTHERS.lock().expect("no holder of this lock panics");
+                let interned = others.get(names).copied().unwrap_or_else(|| Box::leak(Box::new(names.clone())));
+                others.insert(interned);
+                Kind::Other(interned)
+            },
+        )
+    }
+
     /// Returns group, version, name and plural, as in the API.
     fn parts(self) -> (&'static str, &'static str, &'static str, &'static str) {
         match self {
@@ -78,6 +101,11 @@ impl Kind {
             Kind::ResourceClaimTemplate => ("resource.k8s.io", "v1", "ResourceClaimTemplate", "resourceclaimtemplates"),
             Kind::ResourceClaim => ("resource.k8s.io", "v1", "ResourceClaim", "resourceclaims"),
             Kind::Secret => ("", "v1", "Secret", "secrets"),
+            Kind::TrainingRuntime => ("trainer.kubeflow.org", "v1alpha1", "TrainingRuntime", "trainingruntimes"),
+            Kind::Other(KindName { api_version, kind, plural }) => {
+                let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
+                (group, version, kind, plural)
+            }
         }
     }
 

@@ -16,6 +16,10 @@ pub const CLUSTER: &str = "tidewater.dev/cluster";
 pub const SHARED: &str = "tidewater.dev/shared";
 /// The annotation of an object with a generated name. It has the name that the object could not get.
 pub const REQUESTED_NAME: &str = "tidewater.dev/requested-name";
+/// The annotation of a serving object with the revision of its manifest.
+pub const REVISION: &str = "tidewater.dev/revision";
+/// The annotation of a serving object with a hash of each pod template as its author wrote it.
+pub const TEMPLATES: &str = "tidewater.dev/templates";
 /// The scheduling gate at which pods wait for their nodes.
 pub const CAPACITY_GATE: &str = "tidewater.dev/capacity";
 /// The annotation with the only node that a pod may use.

@@ -7,7 +7,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::Namespace;
+use k8s_openapi::api::core::v1::{Namespace, Service};
 use k8s_openapi::api::scheduling::v1::PriorityClass;
 use protocol::ids::NodeName;
 use serde_json::Value;
@@ -35,6 +35,8 @@ pub(super) struct LaunchCache {
     pub has_resource_slices: ResponseCache<(), bool>,
     /// The cluster's priority classes.
     pub priority_classes: ResponseCache<(), Arc<[PriorityClass]>>,
+    /// The Services of each namespace with a serving workload.
+    pub services: ResponseCache<String, Arc<[Service]>>,
     /// Whether KubeRay accepts tokens for Ray.
     pub takes_ray_tokens: ResponseCache<(), bool>,
 }
@@ -47,6 +49,7 @@ impl LaunchCache {
             accepted_pods: ResponseCache::new(MIN_AGE, MAX_AGE),
             has_resource_slices: ResponseCache::new(MIN_AGE, MIN_AGE),
             priority_classes: ResponseCache::new(MIN_AGE, MIN_AGE),
+            services: ResponseCache::new(MIN_AGE, MAX_AGE),
             takes_ray_tokens: ResponseCache::new(MAX_AGE, MAX_AGE),
         }
     }

@@ -8,12 +8,14 @@ use futures_util::io::{AsyncBufRead, AsyncBufReadExt};
 use k8s_openapi::api::core::v1::Pod;
 use kube::Api;
 use kube::api::LogParams;
+use protocol::control::GroupPlacement;
 use protocol::ids::{AttemptId, GroupName};
+use protocol::workload::is_fixed;
 use tokio::sync::mpsc;
 
 use super::api_client::ApiClient;
 use super::labels::{GROUP, ROLE, attempt_selector};
-use super::pods::phase;
+use super::pods::{group_of, is_terminating, name_of, phase};
 use crate::guard::plan::MEMBER;
 use crate::kube::Backoff;
 use crate::runtime::members;
@@ -75,6 +77,8 @@ pub(super) enum LogSource<'a> {
         /// The worker's number in the attempt, for errors.
         number: u32,
     },
+    /// The pods of an object whose kind is described by a definition: all of them, or one worker.
+    Members { placement: &'a [GroupPlacement], worker: Option<u32> },
 }
 
 /// A log that is being read. Logs of several pods are merged by whole lines, each with its member's
@@ -112,6 +116,13 @@ impl KubernetesLog {
         let (all, _) = listed.map_err(|error| LogError::Cluster(error.to_string()))?;
         let mut members = match source {
             LogSource::Program => program_pods(all),
+            LogSource::Members { placement, worker: None } => members_by_name(all, placement),
+            LogSource::Members { placement, worker: Some(number) } => {
+                let is_worker =
+                    |member: &MemberPod| placement.iter().any(|own| is_of(&member.pod, own) && !is_fixed(&own.group));
+                let mut workers = members_by_name(all, placement).into_iter().filter(is_worker);
+                vec![workers.nth(number as usize).ok_or(LogError::NoWorker(number))?]
+            }
             LogSource::Worker { group, index, number } => {
                 vec![worker_pod(all, group, index).ok_or(LogError::NoWorker(number))?]
             }
@@ -189,6 +200,19 @@ fn program_pods(pods: Vec<Pod>) -> Vec<MemberPod> {
     }
     members.sort_by_key(|member| member.pod.metadata.name.clone());
     members
+}
+
+/// Orders pods by group, and by the numbers in their names. Those that were replaced come last.
+fn members_by_name(mut pods: Vec<Pod>, placement: &[GroupPlacement]) -> Vec<MemberPod> {
+    pods.sort_by_cached_key(|pod| {
+        let parts: Vec<_> = name_of(pod).split('-').map(|part| (part.parse::<u64>().ok(), part.to_owned())).collect();
+        (is_terminating(pod) || phase(pod) == "Failed", placement.iter().position(|own| is_of(pod, own)), parts)
+    });
+    pods.into_iter().map(|pod| MemberPod { name: name_of(&pod).to_owned(), pod }).collect()
+}
+
+fn is_of(pod: &Pod, placement: &GroupPlacement) -> bool {
+    group_of(pod) == Some(placement.group.as_str())
 }
 
 fn label(pod: &Pod, name: &str) -> Option<String> {

@@ -1,4 +1,4 @@
-//! The Kubernetes runtime, which runs attempts as RayJobs, SparkApplications and Jobs of a cluster.
+//! The Kubernetes runtime, which runs attempts as objects of a cluster.
 //!
 //! The API server holds all state but logs of ended attempts: a record of each attempt (`records`)
 //! and the attempt's objects, found by their labels. Each attempt has a task that carries out its
@@ -15,17 +15,19 @@
 //! | `shared` | the state that attempts share |
 //! | `assignment`, `refusal` | the nodes of gated pods; members that their nodes don't accept |
 //! | `run_policy` | the retries and progress of Jobs |
+//! | `defined` | the outcome, waits and pods of objects whose kind is described by a definition |
 //! | `verdict`, `waits` | the cause of an attempt's failure; what it waits for |
 //! | `ownership`, `progress`, `manifests` | the pods of an attempt; its progress by its objects; the layout of these objects |
 //! | `found`, `shared_services` | the objects that a new runtime finds; Services that several attempts use |
 //! | `records` | records of attempts, and where they are stored |
-//! | `launch_cache`, `pod_creation_errors`, `logs`, `log_files`, `guards`, `newcomers`, `frameworks` | services for attempts |
+//! | `launch_cache`, `pod_creation_errors`, `logs`, `log_files`, `guards`, `newcomers`, `frameworks`, `served_kinds` | services for attempts |
 //! | `nodes`, `watching`, `jobs`, `seen`, `incidents`, `api_client`, `protobuf`, `response_cache` | watches and requests |
 //! | `departed`, `pod_wait`, `failure`, `gang`, `pods`, `kinds`, `labels`, `settings` | types and functions without state |
 
 mod api_client;
 mod assignment;
 mod attempt;
+mod defined;
 mod departed;
 mod failure;
 mod found;
@@ -55,6 +57,7 @@ mod recovery;
 mod refusal;
 mod response_cache;
 mod run_policy;
+mod served_kinds;
 mod settings;
 mod shared;
 mod shared_services;
@@ -66,7 +69,7 @@ mod verdict;
 mod waits;
 mod watching;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -129,12 +132,14 @@ impl KubernetesRuntime {
             attempts: Mutex::default(),
             launching: watch::Sender::new(0),
             tokens: OnceLock::new(),
+            served_kinds: Mutex::default(),
+            watched_kinds: watch::Sender::default(),
             end: end.clone(),
             settings,
             api,
         });
         let labels = labels::cluster_selector(&shared.settings.cluster);
-        let watches = watching::all(shared.api.clone(), labels, shared.seen.clone());
+        let watches = watching::all(shared.api.clone(), labels, shared.seen.clone(), shared.watched_kinds.subscribe());
         tokio::spawn(end.clone().run_until_cancelled_owned(watches));
         tokio::spawn({
             let shared = shared.clone();
@@ -158,6 +163,15 @@ impl KubernetesRuntime {
         let namespace = objects.pods.values().find_map(|pod| pod.metadata.namespace.as_deref());
         let record = records.get(attempt);
         let job = record.as_ref().and_then(|record| JobWorkers::of(record.order.as_ref()?));
+        if let Some(order) =
+            record.as_ref().and_then(|record| record.order.as_ref()).filter(|order| order.spec.defined_kind().is_some())
+        {
+            let source = LogSource::Members { placement: &order.placement, worker };
+            return match KubernetesLog::open(api, namespace, attempt, source, mode).await {
+                Err(LogError::Unknown) if worker.is_none() => log_files.open(attempt).await,
+                opened => opened,
+            };
+        }
         if let Some(number) = worker {
             if let Some(job) = job {
                 return job.open_log(&self.shared, worker, mode).await;
@@ -179,6 +193,20 @@ impl KubernetesRuntime {
             Err(LogError::Unknown) => log_files.open(attempt).await,
             opened => opened,
         }
+    }
+
+    /// Returns the kinds that the cluster serves and that this agent may create, as `ClusterInfo::kinds` has them. While
+    /// the API server does not tell, they stay as they were.
+    pub async fn kinds(&self) -> BTreeSet<String> {
+        let served = self.shared.refresh_served_kinds().await;
+        // Pods are deleted by selector, with a right of another name.
+        let names = served.iter().map(|names| format!("{}/{}", names.api_version, names.plural));
+        names.chain(["v1/pods".to_owned()]).collect()
+    }
+
+    /// Returns the time between two checks of [`Self::kinds`].
+    pub fn kinds_interval(&self) -> Duration {
+        self.shared.settings.look_every * 4
     }
 
     /// Responds to the guards of attempts until cancelled. Only the leading agent may call it.
@@ -271,6 +299,9 @@ impl Runtime for KubernetesRuntime {
         let Some(handle) = self.shared.lock_attempts().get(&order.attempt).cloned() else { return Ok(()) };
         let (members, leaving, missing, next) = (members.to_vec(), leaving.to_vec(), vec![], BTreeMap::new());
         let size = AttemptSize { number, grace_ms, members, leaving, missing, next };
+        if order.spec.is_serving() {
+            handle.revised.send_replace(Some(Arc::new(order.clone())));
+        }
         handle.size.send_replace(Some(Arc::new(size)));
         Ok(())
     }

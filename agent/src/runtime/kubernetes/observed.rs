@@ -12,6 +12,7 @@ use protocol::ids::AttemptId;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
+use super::defined::lineage::{Ancestry, Lineage};
 use super::departed::DepartedPod;
 use super::incidents::Incidents;
 use super::kinds::Kind;
@@ -33,6 +34,8 @@ pub(super) struct AttemptObjects {
     pub incidents: Incidents,
     /// The last states of the latest pods of Jobs that are gone. An evicted pod shows its exit code only for a moment.
     pub removed: VecDeque<Arc<Pod>>,
+    /// The owners of its pods, if a definition describes its kind.
+    pub lineage: Lineage,
 }
 
 impl AttemptObjects {
@@ -226,6 +229,20 @@ impl ObservedObjects {
             let departed = &mut attempts.entry(attempt).or_default().departed;
             let new: Vec<_> = recorded.into_iter().filter(|pod| !departed.contains(pod)).collect();
             departed.extend(new);
+        }
+    }
+
+    /// Notes whose descendant an owner of pods is.
+    pub(super) fn note_owner(&self, attempt: AttemptId, uid: &str, ancestry: Ancestry) {
+        if let Some(entry) = self.lock().get_mut(&attempt) {
+            entry.objects.lineage.insert(uid.to_owned(), ancestry);
+        }
+    }
+
+    /// Keeps only the owners with these UIDs.
+    pub(super) fn retain_owners(&self, attempt: AttemptId, is_kept: impl Fn(&String) -> bool) {
+        if let Some(entry) = self.lock().get_mut(&attempt) {
+            entry.objects.lineage.retain(|uid, _| is_kept(uid));
         }
     }
 

@@ -4,6 +4,7 @@
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 
+use super::defined::lineage;
 use super::kinds::Kind;
 use super::manifests::Manifests;
 use super::observed::AttemptObjects;
@@ -14,6 +15,11 @@ use super::progress::pod_owners;
 /// taken the place of its main object.
 pub(super) fn retain_own_pods(manifests: &Manifests, objects: &mut AttemptObjects) {
     objects.owners.retain(|(kind, name), owner| !manifests.is_copy(*kind, name, owner["uid"].as_str()));
+    if manifests.defined.is_some() {
+        let AttemptObjects { pods, incidents, lineage, .. } = objects;
+        pods.retain(|_, pod| lineage::is_own(manifests, lineage, pod));
+        return incidents.retain(|pod| lineage::is_own(manifests, lineage, pod));
+    }
     let mut creators = pod_owners(manifests, objects);
     creators.extend(manifests.owners().map(|owner| (owner.kind, owner.name.clone())));
     // KubeRay's submitter is a Job with the name of its RayJob.

@@ -7,6 +7,7 @@ use protocol::ids::GroupName;
 use protocol::workload::Framework;
 use serde_json::{Map, Value};
 
+use super::defined::lineage::Ancestry;
 use super::failure::{self, DEADLINE_EXCEEDED};
 use super::kinds::Kind;
 use super::manifests::{DRIVER_CONTAINER, Manifests};
@@ -136,6 +137,13 @@ pub(super) fn missing_executors<'a>(manifests: &'a Manifests, objects: &AttemptO
 
 /// Returns the objects whose controllers create the attempt's pods, as far as they are known yet.
 pub(super) fn pod_owners(manifests: &Manifests, objects: &AttemptObjects) -> Vec<(Kind, String)> {
+    if manifests.defined.is_some() {
+        let children = objects.lineage.iter().filter_map(|(uid, ancestry)| match ancestry {
+            Ancestry::Own(kind) => Some((*kind, uid.clone())),
+            _ => None,
+        });
+        return manifests.root().map(|root| (root.kind, root.name.clone())).into_iter().chain(children).collect();
+    }
     match manifests.framework {
         Framework::Batch => manifests.owners().map(|job| (Kind::Job, job.name.clone())).collect(),
         Framework::Ray => {

@@ -15,7 +15,6 @@ use super::api_client::RequestError;
 use super::attempt::{self, AttemptContext, Origin};
 use super::departed::DepartedPod;
 use super::found::{FoundObjects, missing_pods};
-use super::kinds::Kind;
 use super::labels::{Owner, attempt_of, attempt_selector, cluster_selector, deletion_command};
 use super::records::AttemptRecord;
 use super::records::encoding::UnreadableRecord;
@@ -41,6 +40,7 @@ pub(super) async fn recover(
     leading_term: u32,
 ) -> Result<Vec<(KnownAttempt, AttemptState)>, RuntimeError> {
     let what = "the attempts that run in the cluster can't be found";
+    shared.refresh_served_kinds().await;
     let found = find_all(shared, leading_term, Instant::now() + RETRY_TIME).await;
     let (loaded, with_objects) = found.map_err(|error| RuntimeError::Cluster { what, cause: error.to_string() })?;
     let mut attempts: BTreeMap<AttemptId, (KnownAttempt, AttemptHandle)> = BTreeMap::new();
@@ -119,7 +119,7 @@ async fn find_all(
     // them.
     let mut attempts: BTreeMap<AttemptId, FoundObjects> = BTreeMap::new();
     let labels = &cluster_selector(&shared.settings.cluster);
-    for kind in Kind::LISTED {
+    for kind in shared.possible_kinds() {
         for object in retry(until, || shared.api.list(kind, None, labels)).await? {
             let Some(attempt) = attempt_of(object.metadata.labels.as_ref()) else { continue };
             attempts.entry(attempt).or_default().add(kind, &object, &shared.settings.federation);
@@ -266,7 +266,7 @@ async fn find_orphan(shared: &Shared, attempt: AttemptId) -> Result<Orphan, Requ
         return Ok(Orphan::Recorded);
     }
     let mut owner = None;
-    for kind in Kind::LISTED {
+    for kind in shared.possible_kinds() {
         let objects = shared.api.list(kind, None, &attempt_selector(attempt)).await?;
         let owners = objects.iter().map(|o| Owner::of(o.metadata.labels.as_ref(), &shared.settings.federation));
         owner = owner.max(owners.max());

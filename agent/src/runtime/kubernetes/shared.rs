@@ -1,15 +1,18 @@
 //! State that the runtime shares with the tasks of its attempts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
-use protocol::control::AttemptState;
+use protocol::control::{AttemptState, LaunchOrder};
 use protocol::ids::AttemptId;
+use protocol::kinds::KindName;
+use protocol::object_report::ObjectReport;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::api_client::ApiClient;
 use super::guards::GuardLeases;
+use super::kinds::Kind;
 use super::launch_cache::LaunchCache;
 use super::log_files::LogFiles;
 use super::nodes::ObservedNodes;
@@ -17,6 +20,7 @@ use super::observed::ObservedObjects;
 use super::pod_creation_errors::PodCreationErrors;
 use super::records::size::AttemptSize;
 use super::records::store::RecordStore;
+use super::served_kinds;
 use super::settings::KubernetesSettings;
 use super::shared_services::SharedServices;
 use crate::cluster::{Assignment, JobUpdate};
@@ -43,6 +47,10 @@ pub(super) struct Shared {
     pub launching: watch::Sender<usize>,
     /// Where attempts get their tokens. Set before the first launch.
     pub tokens: OnceLock<TokenSource>,
+    /// The kinds that the cluster was last found to serve.
+    pub served_kinds: Mutex<BTreeSet<KindName>>,
+    /// The kinds that are watched since an attempt has needed them.
+    pub watched_kinds: watch::Sender<BTreeSet<Kind>>,
     /// Cancelled with the runtime.
     pub end: CancellationToken,
 }
@@ -55,6 +63,8 @@ pub(super) struct AttemptHandle {
     pub stop: Arc<watch::Sender<Option<u64>>>,
     /// The size that was ordered last.
     pub size: Arc<watch::Sender<Option<Arc<AttemptSize>>>>,
+    /// The order of a serving attempt as of that size. It is set first.
+    pub revised: watch::Sender<Option<Arc<LaunchOrder>>>,
     /// Its members as of their last move to other nodes.
     pub relocated: watch::Sender<Option<Assignment>>,
     /// The progress that goes with its final state. It is set before that state.
@@ -74,6 +84,7 @@ impl AttemptHandle {
             state: Arc::new(watch::Sender::new(state)),
             stop,
             size,
+            revised: watch::Sender::new(None),
             relocated: watch::Sender::new(None),
             job: watch::Sender::new(None),
             is_forgotten,
@@ -106,13 +117,37 @@ impl Shared {
         tracing::debug!(%attempt, ?state, "reporting the state of an attempt");
         handle.state.send_replace(state.clone());
         let job = handle.job.borrow().clone().filter(|_| state.is_final());
-        let _ = self.events.send(RuntimeEvent { attempt, state, gone: vec![], sized: None, job }).await;
+        let _ = self.events.send(RuntimeEvent { attempt, state, gone: vec![], sized: None, job, object: None }).await;
+    }
+
+    /// Reports the state of a live attempt's object.
+    pub(super) async fn report_object(&self, attempt: AttemptId, handle: &AttemptHandle, report: ObjectReport) {
+        let state = handle.state.borrow().clone();
+        let object = Some(Box::new(report));
+        let _ = self.events.send(RuntimeEvent { attempt, state, gone: vec![], sized: None, job: None, object }).await;
+    }
+
+    /// Asks the cluster which kinds it serves. Returns the last known ones if that fails.
+    pub(super) async fn refresh_served_kinds(&self) -> BTreeSet<KindName> {
+        let found = served_kinds::find(&self.api, "default").await;
+        let mut known = self.served_kinds.lock().expect("no holder of this lock panics");
+        match found {
+            Ok(found) => *known = found,
+            Err(error) => tracing::warn!(%error, "the kinds that the cluster serves can't be read"),
+        }
+        known.clone()
+    }
+
+    /// Returns the kinds that an attempt without a record may have.
+    pub(super) fn possible_kinds(&self) -> BTreeSet<Kind> {
+        let served = self.served_kinds.lock().expect("no holder of this lock panics");
+        served.iter().map(Kind::named).chain(Kind::LISTED).collect()
     }
 
     /// Reports the progress of a live attempt's Job.
     pub(super) async fn report_job(&self, attempt: AttemptId, handle: &AttemptHandle, update: JobUpdate) {
         let state = handle.state.borrow().clone();
         let job = Some(Box::new(update));
-        let _ = self.events.send(RuntimeEvent { attempt, state, gone: vec![], sized: None, job }).await;
+        let _ = self.events.send(RuntimeEvent { attempt, state, gone: vec![], sized: None, job, object: None }).await;
     }
 }

@@ -1,17 +1,19 @@
 //! Keeps [`ObservedObjects`] up to date: follows each kind that matters, of all objects with this
 //! cluster's label.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use k8s_openapi::api::core::v1::Pod;
 use kube::Client;
 use kube::core::{DynamicObject, Resource};
 use protocol::ids::AttemptId;
 use serde::Deserialize;
 use serde_json::Value;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use super::api_client::ApiClient;
 use super::jobs;
@@ -25,8 +27,13 @@ const MISSING_KIND: Duration = Duration::from_secs(30);
 /// Updates of a kind that may wait to be applied.
 const QUEUED_UPDATES: usize = 1024;
 
-/// Follows the objects until dropped.
-pub(super) async fn all(calls: ApiClient, labels: String, observed: Arc<ObservedObjects>) {
+/// Follows the objects until dropped. `others` are the kinds that attempts have asked for.
+pub(super) async fn all(
+    calls: ApiClient,
+    labels: String,
+    observed: Arc<ObservedObjects>,
+    mut others: watch::Receiver<BTreeSet<Kind>>,
+) {
     let client = calls.client();
     let pods = mirror(&client, Kind::Pod, || selection(Kind::Pod, &labels, Encoding::<Pod>::Json), &observed);
     let owners = Kind::OWNERS.map(|kind| {
@@ -35,7 +42,29 @@ pub(super) async fn all(calls: ApiClient, labels: String, observed: Arc<Observed
         let (client, labels) = (&client, &labels);
         mirror(client, kind, move || selection(kind, labels, encoding()), &observed)
     });
-    tokio::join!(pods, futures_util::future::join_all(owners));
+    let on_demand = async {
+        let mut followed = BTreeSet::from_iter(Kind::OWNERS.into_iter().chain([Kind::Pod]));
+        let mut watches = FuturesUnordered::new();
+        loop {
+            let new: Vec<Kind> =
+                others.borrow_and_update().iter().copied().filter(|kind| followed.insert(*kind)).collect();
+            for kind in new {
+                let labels = &labels;
+                watches.push(mirror(
+                    &client,
+                    kind,
+                    move || selection(kind, labels, Encoding::<StatusObject>::Json),
+                    &observed,
+                ));
+            }
+            tokio::select! {
+                Ok(()) = others.changed() => {}
+                Some(()) = watches.next() => {}
+                else => return,
+            }
+        }
+    };
+    tokio::join!(pods, futures_util::future::join_all(owners), on_demand);
 }
 
 fn selection<T>(kind: Kind, labels: &str, encoding: Encoding<T>) -> Selection<T> {

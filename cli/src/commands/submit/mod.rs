@@ -5,7 +5,12 @@
 mod overrides;
 mod send;
 
+use std::collections::BTreeSet;
+
 use protocol::api::WorkloadObject;
+use protocol::ids::WorkloadKey;
+use protocol::workload::PlacementSpec;
+use tidewater_client::default_namespace;
 
 use super::inline::Inline;
 use super::wait;
@@ -25,7 +30,7 @@ use send::OnRejection;
 The commands of a manifest run in its spec.workingDir. The default is the directory of the manifest (for standard input: the current \
 directory), and relative paths start there. It is sent as an absolute path, because the process runtime shares the submitter's files.
 
-A file may have Workloads, Jobs, CronJobs, RayJobs, SparkApplications and ScheduledSparkApplications, separated by ---, and the ConfigMaps, Services and claim templates that they refer to. Nothing is sent unless all of them are valid.
+A file may have Workloads, CronJobs, ScheduledSparkApplications and objects of the kinds that `tidewater kinds` lists, separated by ---, and the ConfigMaps, Services, claim templates and training runtimes that they refer to. Nothing is sent unless all of them are valid.
 
 Examples:
   tidewater submit -f train.yaml --wait
@@ -40,7 +45,7 @@ pub struct Args {
     /// A manifest, or - for standard input; may be repeated
     #[arg(long, short, value_name = "FILE")]
     file: Vec<String>,
-    /// Wait until all workloads have ended; the exit code is 0 only if all succeeded
+    /// Wait until all workloads have ended, except those that serve; the exit code is 0 only if all succeeded
     #[arg(long, short)]
     wait: bool,
     /// Print the logs until all workloads have ended; the exit code is as with --wait
@@ -87,12 +92,41 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
             Failure::input(format!("{name} is a schedule, which never ends: leave out --wait and --follow")).into()
         );
     }
+    let services = services(&workloads);
+    let has_jobs = services.len() < workloads.len();
+    if let Some(service) = services.first().filter(|_| args.wait && !has_jobs) {
+        let remedy = "leave out --wait, and use `kubectl rollout status` or `tidewater describe`";
+        return Err(Failure::input(format!("{} runs until it is deleted: {remedy}", service.name)).into());
+    }
+    if let Some(service) = services.first().filter(|_| may_be_apart(&workloads)) {
+        out.warn(&format!(
+            "{} and the other workloads may run in different clusters, where they can't reach each other: if they must, put \
+             the others into Workloads with placement.sameClusterAs",
+            service.name
+        ));
+    }
     let since = if waits { wait::version_before(&client, &workloads).await? } else { None };
-    let accepted = send::all(&client, &mut workloads, on_rejection, out).await?;
+    let mut accepted = send::all(&client, &mut workloads, on_rejection, out).await?;
     if waits {
+        accepted.retain(|key| !has_jobs || !services.contains(key));
         return wait::until_ended(&client, &accepted, since.as_deref(), args.follow, out).await;
     }
     Ok(())
+}
+
+/// Returns the keys of the workloads that run until they are deleted.
+fn services(entries: &[Entry]) -> BTreeSet<WorkloadKey> {
+    let serving = entries.iter().map(|entry| &entry.workload).filter(|workload| workload.spec.is_serving());
+    let key = |WorkloadObject { metadata, .. }: &WorkloadObject| WorkloadKey {
+        namespace: metadata.namespace.clone().unwrap_or_else(default_namespace),
+        name: metadata.name.clone(),
+    };
+    serving.map(key).collect()
+}
+
+/// Returns true if there are several workloads, and none says where it runs.
+fn may_be_apart(entries: &[Entry]) -> bool {
+    entries.len() > 1 && entries.iter().all(|entry| entry.workload.spec.placement == PlacementSpec::default())
 }
 
 /// Checks the GPU models of the command line.

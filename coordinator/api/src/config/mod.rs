@@ -1,9 +1,10 @@
-//! Configuration objects: resource pools, ownership rules, data locations and access bindings.
+//! Configuration objects: resource pools, ownership rules, data locations, access bindings and definitions.
 //!
 //! They have no namespace. Each kind's file says how its objects are stored and what their status is.
 
 mod bindings;
 mod data;
+mod definitions;
 mod object;
 mod ownership;
 mod pool_summaries;

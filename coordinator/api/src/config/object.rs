@@ -8,7 +8,9 @@ use std::sync::Arc;
 use engine::commands::{Command, DeletionTarget, Expect, Refusal};
 use protocol::access::Role;
 use protocol::api::Metadata;
-use protocol::ids::{BadName, BindingName, DataName, LogIndex, Namespace, PoolName, UnixMs, WorkloadName};
+use protocol::ids::{
+    BadName, BindingName, DataName, DefinitionName, LogIndex, Namespace, PoolName, UnixMs, WorkloadName,
+};
 use protocol::workload::SpecError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -25,6 +27,8 @@ use coordinator::handle::View;
 pub trait ConfigObject: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// The kind's name, such as `ResourcePool`.
     const KIND: &'static str;
+    /// Its `apiVersion`.
+    const API_VERSION: &'static str = protocol::api::API_VERSION;
     /// The last part of the path of all objects of this kind, such as `resourcepools`.
     const PATH: &'static str;
     /// The requirement for reading these objects.
@@ -99,7 +103,7 @@ macro_rules! config_names {
         }
     )*};
 }
-config_names!(BindingName, DataName, Namespace, PoolName);
+config_names!(BindingName, DataName, DefinitionName, Namespace, PoolName);
 
 /// Implements the parts of [`ConfigObject`] that only access fields.
 macro_rules! object_fields {
@@ -108,7 +112,7 @@ macro_rules! object_fields {
         type Status = $status;
 
         fn new(metadata: Metadata, spec: $spec, status: Option<$status>) -> Self {
-            Self { api_version: protocol::api::API_VERSION.into(), kind: Self::KIND.into(), metadata, spec, status }
+            Self { api_version: Self::API_VERSION.into(), kind: Self::KIND.into(), metadata, spec, status }
         }
 
         fn type_meta(&self) -> (&str, &str) {

@@ -37,7 +37,8 @@ pub(crate) fn expired(since: LogIndex, changed: LogIndex) -> ApiError {
 
 /// Returns the version of the last change of any configuration object.
 pub(crate) fn last_change(view: &View<'_>) -> LogIndex {
-    view.state.pools.version.max(view.state.data.version).max(view.state.access.version)
+    let state = view.state;
+    state.pools.version.max(state.data.version).max(state.access.version).max(state.definitions.version)
 }
 
 /// An open watch.

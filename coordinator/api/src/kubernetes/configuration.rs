@@ -160,7 +160,12 @@ fn read<T: ConfigObject>(view: &ConfigView<'_>, name: Option<&str>, page: &Page)
     };
     let (stored, rest) = page.select(stored.iter().filter(|one| T::is_visible(view, one)), |one| one.name.text());
     let objects = stored.into_iter().map(|stored| view.object(stored));
-    (objects.map(|object: T| complete(view, T::KIND, object.metadata().clone(), to_json(&object))).collect(), rest)
+    (
+        objects
+            .map(|object: T| complete(view, (T::API_VERSION, T::KIND), object.metadata().clone(), to_json(&object)))
+            .collect(),
+        rest,
+    )
 }
 
 fn read_clusters(view: &ConfigView<'_>, name: Option<&str>, page: &Page) -> Objects {
@@ -168,11 +173,21 @@ fn read_clusters(view: &ConfigView<'_>, name: Option<&str>, page: &Page) -> Obje
         view.state().clusters.values().filter(|cluster| name.is_none_or(|name| name == cluster.info.name.as_str()));
     let (clusters, rest) = page.select(all, |cluster| cluster.info.name.as_str());
     let objects = clusters.into_iter().map(|cluster| objects::cluster(view.view, cluster, view.session));
-    (objects.map(|object| complete(view, CLUSTER_KIND, object.metadata.clone(), to_json(&object))).collect(), rest)
+    (
+        objects
+            .map(|object| complete(view, (API_VERSION, CLUSTER_KIND), object.metadata.clone(), to_json(&object)))
+            .collect(),
+        rest,
+    )
 }
 
 /// Adds what only Kubernetes clients get.
-fn complete(view: &ConfigView<'_>, kind: &'static str, mut metadata: Metadata, object: Value) -> Value {
+fn complete(
+    view: &ConfigView<'_>,
+    (api_version, kind): (&'static str, &'static str),
+    mut metadata: Metadata,
+    object: Value,
+) -> Value {
     if view.reader.is_legacy {
         return object;
     }
@@ -183,7 +198,7 @@ fn complete(view: &ConfigView<'_>, kind: &'static str, mut metadata: Metadata, o
     metadata.uid = Some(uid_of(&identity));
     metadata.generation = Some(1 + stored.map_or(0, |stored| stored.edits));
     to_json(&Object::new(
-        (API_VERSION, kind),
+        (api_version, kind),
         metadata.with(client),
         client,
         || object.get("spec"),

@@ -4,26 +4,30 @@ use coordinator::handle::Consistency;
 use engine::commands::EditableFields;
 use engine::level::Level;
 use engine::state::Workload;
-use protocol::workload::{Controls, SpecError};
+use protocol::kinds::{KindSpec, set_at};
+use protocol::workload::{Controls, NativeManifest, SpecError};
 use serde_json::Value;
 
 use super::call::Call;
-use super::object::{name_of, set_flag};
+use super::object::name_of;
 use crate::errors::ApiError;
 use crate::workloads::controls::priority_of;
 
-/// Shows a hold as `spec.suspend`. A `suspend` that never held the workload stays as it was written: otherwise applying
+/// Shows a hold as `suspend`. A `suspend` that never held the workload stays as it was written: otherwise applying
 /// the same file again would look like a request to suspend it.
-pub(super) fn show_hold(mut object: Value, workload: &Workload) -> Value {
-    if workload.hold_changed_at().is_some() && !is_for_kueue(workload, &Controls::of(&object)) {
-        set_flag(&mut object["spec"], "suspend", workload.spec.hold);
+pub(super) fn show_hold(mut object: Value, kind: &KindSpec, workload: &Workload) -> Value {
+    if let Some(field) = kind.suspend.as_ref().filter(|_| workload.hold_changed_at().is_some())
+        && (workload.spec.hold || field.get(&object, "").is_some())
+        && !is_for_kueue(workload, &Controls::of_kind(Some(kind), &object))
+    {
+        set_at(&mut object, field.as_str(), workload.spec.hold.into());
     }
     object
 }
 
 fn is_for_kueue(workload: &Workload, current: &Controls) -> bool {
     let submitted = workload.spec.manifest.as_ref();
-    current.is_for_kueue || submitted.is_some_and(|manifest| Controls::of(&manifest.object()).is_for_kueue)
+    current.is_for_kueue || submitted.is_some_and(|manifest| Controls::of_manifest(manifest).is_for_kueue)
 }
 
 /// Applies the changes from one object to the next to a workload's fields, and returns warnings. `stated_priority` is
@@ -35,8 +39,9 @@ pub(super) async fn edit(
     stated_priority: i32,
     fields: &mut EditableFields,
 ) -> Result<Vec<SpecError>, ApiError> {
-    let before = Controls::of(current);
-    let after = Controls::of(new);
+    let kind = workload.spec.manifest.as_ref().and_then(NativeManifest::kind);
+    let before = Controls::of_kind(kind, current);
+    let after = Controls::of_kind(kind, new);
     if after.problems.iter().any(|problem| !before.problems.contains(problem)) {
         return Err(call.kind.invalid(name_of(current), after.problems));
     }

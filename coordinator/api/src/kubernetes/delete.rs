@@ -80,10 +80,11 @@ impl Options {
 /// Deletes an object. A workload stays until its attempt has ended.
 pub async fn one(mut call: Call, body: &RequestBody) -> Result<Response, ApiError> {
     let options = Options::of(&mut call, body)?;
-    let (object, _) = read::existing(&call).await?;
+    let (object, copy) = read::existing(&call).await?;
+    copy.map_or(Ok(()), |copy| workloads::check_writable(&call, &copy))?;
     let ending = commit(&call, check(&call, &object, options.preconditions.as_ref())?).await?;
     let ending = match (call.kind.store, ending.filter(|_| !call.dry_run.is_on())) {
-        (Store::Workloads(projection), Some(copy)) => workloads::object(&call, projection, &copy, &call.name),
+        (Store::Workloads(projection), Some(copy)) => workloads::object(projection, &copy, &call.name),
         _ => None,
     };
     let (kind, uid) = (call.kind, metadata_text(&object, "uid"));

@@ -148,9 +148,9 @@ impl EventWriter for Differences {
     }
 
     fn write(&mut self, api: &Api, event: &WorkloadEvent, since: LogIndex, lines: &mut String) {
-        let Lister { kind, projection, selector, format } = self.lister.clone();
+        let Lister { projection, selector, format } = self.lister.clone();
         let copy = event.copy_for(api).filter(|_| event.is_visible(api));
-        let objects = |copy: &WorkloadCopy| projection.objects(kind, copy, &selector);
+        let objects = |copy: &WorkloadCopy| projection.objects(copy, &selector);
         let all = copy.as_deref().map(objects).unwrap_or_default();
         // A snapshot of another replica has replaced the state, and the record is gone without a trace.
         if copy.is_none() && event.is_visible(api) && !self.sent.contains_key(&event.uid) && !self.ended.0.is_empty() {
@@ -172,9 +172,7 @@ impl EventWriter for Differences {
         let mut others = by_name(others);
         for name in sent.into_keys() {
             let metadata = json!({"name": name, "namespace": event.key.namespace});
-            let mut last = others
-                .remove(&name)
-                .unwrap_or(json!({"apiVersion": kind.api_version, "kind": kind.name, "metadata": metadata}));
+            let mut last = others.remove(&name).unwrap_or_else(|| format.without_content(metadata));
             last["metadata"]["resourceVersion"] = event.position.to_string().into();
             *lines += &format.line("DELETED", &last);
         }

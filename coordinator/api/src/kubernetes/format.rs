@@ -32,7 +32,7 @@ pub enum Cell {
     /// The length of a list.
     Count(&'static str),
     Thousandths(&'static str),
-    Of(fn(&Value) -> &'static str),
+    Of(fn(&Value) -> &str),
 }
 
 /// The form of a response.
@@ -101,6 +101,11 @@ impl Format {
 
     pub(super) fn is_whole(self) -> bool {
         matches!(self.shape, Shape::Whole)
+    }
+
+    /// Returns an object of which only the metadata is known.
+    pub(super) fn without_content(self, metadata: Value) -> Value {
+        json!({"apiVersion": self.api_version, "kind": self.kind, "metadata": metadata})
     }
 
     /// Returns an object as an item of a list.

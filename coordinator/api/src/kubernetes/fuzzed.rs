@@ -90,7 +90,7 @@ proptest! {
         labels in value(),
     ) {
         let Query(params) = Query::try_from_uri(&format!("/?{name}={text}").parse().unwrap()).unwrap();
-        match Selector::of(&KINDS[0], &params) {
+        match Selector::of(KINDS[0], &params) {
             Ok(selector) => {
                 let matches = selector.matches(&json!({"metadata": {"labels": labels}}));
                 prop_assert!(matches || !selector.is_empty());

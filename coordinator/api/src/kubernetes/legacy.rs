@@ -14,9 +14,10 @@ use engine::state::CLUSTER_KIND;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use protocol::access::BindingObject;
-use protocol::api::{API_VERSION, Metadata, Status};
+use protocol::api::{Metadata, Status};
 use protocol::data::DataObject;
 use protocol::ids::LogIndex;
+use protocol::kinds::{KindObject, RuntimeObject};
 use protocol::pool::objects::{OwnershipObject, PoolObject};
 
 use super::call::Call;
@@ -43,6 +44,8 @@ pub fn adapter(route: KindRoute) -> Option<Adapter> {
         (OwnershipObject::KIND, _) => |route, api, request| boxed(config::<OwnershipObject>(route, api, request)),
         (DataObject::KIND, _) => |route, api, request| boxed(config::<DataObject>(route, api, request)),
         (BindingObject::KIND, _) => |route, api, request| boxed(config::<BindingObject>(route, api, request)),
+        (KindObject::KIND, _) => |route, api, request| boxed(config::<KindObject>(route, api, request)),
+        (RuntimeObject::KIND, _) => |route, api, request| boxed(config::<RuntimeObject>(route, api, request)),
         _ => return None,
     };
     Some(adapter)
@@ -148,7 +151,7 @@ async fn write<T: ConfigObject>(mut call: Call, verb: Verb, request: Request) ->
 fn checked_name<T: ConfigObject>(object: &T, path: &str) -> Result<T::Name, ApiError> {
     let Metadata { name, namespace, .. } = object.metadata();
     Err(ApiError::Malformed(match object.type_meta() {
-        (version, _) if version != API_VERSION => format!("apiVersion is {version:?}: write {API_VERSION}"),
+        (version, _) if version != T::API_VERSION => format!("apiVersion is {version:?}: write {}", T::API_VERSION),
         (_, kind) if kind != T::KIND => format!("kind is {kind:?}: write {}", T::KIND),
         (_, kind) if namespace.is_some() => format!("metadata.namespace: a {kind} has no namespace: leave it out"),
         _ if path.is_empty() || path == name.as_str() => return Ok(name.as_str().parse()?),

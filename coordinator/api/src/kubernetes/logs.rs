@@ -10,7 +10,7 @@ use protocol::workload::is_fixed;
 
 use super::call::Call;
 use super::read::existing;
-use super::views::{index_count, member_of};
+use super::views::{index_count, is_bare_pod, member_of};
 use crate::errors::ApiError;
 use crate::logs::{self, LogRequest};
 use crate::workloads::warning_headers;
@@ -30,7 +30,7 @@ pub async fn get(call: &Call) -> Result<Response, ApiError> {
     // The main log is that of Ray's head, Spark's driver or the only member.
     let has_workers =
         has_head || index_count(&workload) > Some(1) || attempt.is_some_and(|attempt| logs::workers(attempt) > 1);
-    let member = member_of(&call.name).filter(|_| call.kind.name == "Pod" && has_workers);
+    let member = member_of(&call.name).filter(|_| call.kind.name == "Pod" && has_workers && !is_bare_pod(&workload));
     let worker = member.and_then(|(_, member)| member.checked_sub(u32::from(has_head)));
     let attempt: Option<AttemptNumber> = attempt.map(|attempt| attempt.number);
     let open = |follow| logs::read(api.clone(), workload.key.clone(), LogRequest { attempt, worker, follow });

@@ -26,6 +26,8 @@ mod patch;
 mod protobuf;
 mod read;
 mod reviews;
+mod revisions;
+mod scale;
 mod schedules;
 mod selector;
 mod status;
@@ -34,13 +36,15 @@ mod watch;
 mod workloads;
 mod write;
 
-use axum::extract::Request;
+use std::collections::HashMap;
+
+use axum::extract::{Path, Request};
 use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
 
 use self::call::Call;
 use self::document::with_text_warnings;
-use self::kinds::{KINDS, Kind, Verb};
+use self::kinds::{ADDED, KINDS, Kind, Verb, added_kind};
 use crate::Api;
 use crate::body::RequestBody;
 use crate::client::Client;
@@ -93,6 +97,9 @@ impl KindRoute {
             }
             Verb::UpdateStatus => Box::pin(status::update(call, &body)).await,
             Verb::PatchStatus => Box::pin(status::patch(call, &body)).await,
+            Verb::GetScale => Box::pin(scale::get(&call)).await,
+            Verb::UpdateScale => Box::pin(scale::update(&call, &body)).await,
+            Verb::PatchScale => Box::pin(scale::patch(&call, &body)).await,
             Verb::Delete => Box::pin(delete::one(call, &body)).await,
             Verb::DeleteCollection => Box::pin(delete::collection(call, &body)).await,
             Verb::GetLog => Box::pin(logs::get(&call)).await,
@@ -102,7 +109,7 @@ impl KindRoute {
 
 /// Adds the routes of all kinds, and those that describe them.
 pub(crate) fn routes(mut routes: Routes) -> Routes {
-    for (kind, verb) in KINDS.iter().flat_map(|kind| kind.verbs.iter().map(move |verb| (kind, *verb))) {
+    for (kind, verb) in KINDS.iter().copied().flat_map(|kind| kind.verbs.iter().map(move |verb| (kind, *verb))) {
         let route = KindRoute { kind, verb };
         let adapter = legacy::adapter(route);
         let handler = move |api: Api, request: Request| match adapter {
@@ -112,5 +119,24 @@ pub(crate) fn routes(mut routes: Routes) -> Routes {
         let request = format!("{} {}", verb.method(), kind.path(verb));
         routes = routes.on(&request, (verb.name(), kind.plural), kind.needs(verb), handler);
     }
+    for verb in ADDED.verbs.iter().copied() {
+        let request = format!("{} {}", verb.method(), ADDED.path(verb));
+        let handler = move |api, names, request| of_added_kind(verb, api, names, request);
+        routes = routes.on(&request, (verb.name(), "workloads"), ADDED.needs(verb), handler);
+    }
     reviews::routes(openapi::routes(discovery::routes(routes)))
+}
+
+/// Answers a request for a path that no built-in kind has.
+async fn of_added_kind(
+    verb: Verb,
+    api: Api,
+    Path(names): Path<HashMap<String, String>>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let api_version = format!("{}/{}", names["group"], names["version"]);
+    match added_kind(&api, &api_version, &names["plural"]).await?.filter(|kind| kind.verbs.contains(&verb)) {
+        Some(kind) => Ok(KindRoute { kind, verb }.respond(api, request).await),
+        None => Err(crate::unknown_path(request.uri().clone()).await),
+    }
 }

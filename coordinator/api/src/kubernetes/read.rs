@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::call::Call;
 use super::format::Format;
-use super::kinds::{Kind, Store};
+use super::kinds::Store;
 use super::object::to_text;
 use super::selector::Selector;
 use super::views::{Projection, workload_object};
@@ -61,11 +61,11 @@ pub async fn page(call: &Call, selector: Selector, of: String, exact: Option<Log
     page.check_reached(&call.api).await?;
     match call.kind.store {
         Store::Workloads(projection) => {
-            let filter = workloads::filter(call, projection, &selector);
+            let filter = workloads::filter(call, projection, &selector).await?;
             let scan = Scan::begin(&call.api, filter, page.parse_after(parse_key)?, consistency).await?;
             check_version(exact, scan.version())?;
             let count = scan.count().filter(|_| projection == Projection::Workload && selector.is_empty());
-            let lister = Lister { kind: call.kind, projection, selector, format };
+            let lister = Lister { projection, selector, format };
             Listing { scan, page, lister, count, shown: 0 }.respond(call.api.clone()).await
         }
         Store::Configuration(store) => {
@@ -99,9 +99,10 @@ pub async fn all(call: &Call) -> Result<(BoxStream<'_, Result<Vec<Value>, ApiErr
             return Ok((stream::iter([Ok(objects)]).boxed(), version));
         }
     };
-    let scan = Scan::begin(&call.api, workloads::filter(call, projection, &selector), None, consistency).await?;
+    let filter = workloads::filter(call, projection, &selector).await?;
+    let scan = Scan::begin(&call.api, filter, None, consistency).await?;
     let version = scan.version();
-    let lister = Lister { kind: call.kind, projection, selector, format: call.format };
+    let lister = Lister { projection, selector, format: call.format };
     let batches = stream::try_unfold((scan, lister), move |(mut scan, lister)| async move {
         if scan.is_done() {
             return Ok(None);
@@ -118,7 +119,6 @@ pub async fn all(call: &Call) -> Result<(BoxStream<'_, Result<Vec<Value>, ApiErr
 /// Makes the selected objects of workloads.
 #[derive(Clone)]
 pub struct Lister {
-    pub kind: &'static Kind,
     pub projection: Projection,
     pub selector: Selector,
     pub format: Format,
@@ -131,7 +131,7 @@ impl Lister {
     }
 
     pub fn objects(&self, copy: &WorkloadCopy) -> Vec<Value> {
-        let mut objects = self.projection.objects(self.kind, copy, &self.selector);
+        let mut objects = self.projection.objects(copy, &self.selector);
         objects.retain(|object| self.selector.matches(object));
         objects
     }

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::document::parse_json;
 use super::format::json_response;
-use super::kinds::{KINDS, root};
+use super::kinds::{KINDS, Kind, all_kinds, root};
 use super::protobuf::from_protobuf;
 use crate::Api;
 use crate::body::RequestBody;
@@ -108,7 +108,7 @@ async fn review_access(api: Api, body: RequestBody) -> Result<Response, ApiError
     let attributes @ Attributes { namespace, resource, name, .. } = spec.resource_attributes.as_ref().unwrap_or(&none);
     let route = match &spec.non_resource_attributes {
         Some(attributes) => route_of_path(&api, attributes),
-        None => route_of_resource(&api, attributes),
+        None => route_of_resource(&api, &all_kinds(&api).await?, attributes),
     };
     let state = api.read(Consistency::Linearizable, |view| view.state.clone()).await?;
     let pool = PoolName::new(name).ok().filter(|_| resource == "resourcepools");
@@ -119,8 +119,14 @@ async fn review_access(api: Api, body: RequestBody) -> Result<Response, ApiError
     Ok(answer(0, &spec, json!({"allowed": allowed, "reason": reason})))
 }
 
-fn route_of_resource<'a>(api: &'a Api, attributes: &Attributes) -> Result<&'a Route, ApiError> {
-    match (attributes.verb.as_str(), attributes.resource.as_str(), attributes.subresource.as_str()) {
+/// Returns the name that a resource has in routes. Added kinds share theirs.
+fn routed<'a>(kinds: &[&Kind], plural: &'a str) -> &'a str {
+    let has = |kinds: &[&Kind]| kinds.iter().any(|kind| kind.plural == plural);
+    if has(kinds) && !has(&KINDS) { "workloads" } else { plural }
+}
+
+fn route_of_resource<'a>(api: &'a Api, kinds: &[&Kind], attributes: &Attributes) -> Result<&'a Route, ApiError> {
+    match (attributes.verb.as_str(), routed(kinds, &attributes.resource), attributes.subresource.as_str()) {
         // Only an admin of everything may do this.
         ("*", ..) | (_, "*", _) => find(api, "get", "backups"),
         (
@@ -136,7 +142,7 @@ fn route_of_resource<'a>(api: &'a Api, attributes: &Attributes) -> Result<&'a Ro
         // Discovery lists only kinds of objects, so kubectl leaves the group in this name.
         ("create", "submissions" | "submissions.tidewater.dev", "") => find(api, "create", "workloads"),
         (verb, resource, "")
-        | (verb @ ("get" | "update" | "patch"), resource, "status")
+        | (verb @ ("get" | "update" | "patch"), resource, "status" | "scale")
         | (verb @ "get", resource, "log")
         | (verb @ ("get" | "list"), resource @ "clusters", "nodes") => find(api, verb, resource),
         (verb, resource, part) => Err(ApiError::NotFound(format!("nobody can {verb} {resource}/{part} here"))),
@@ -152,9 +158,10 @@ async fn review_rules(api: Api, body: RequestBody) -> Result<Response, ApiError>
     let spec = parse::<RulesReview>(&body)?.spec.unwrap_or_default();
     let (state, namespace) =
         (api.read(Consistency::Linearizable, |view| view.state.clone()).await?, Namespace::new(&spec.namespace)?);
-    let rules = KINDS.iter().filter_map(|kind| {
+    let kinds = all_kinds(&api).await?;
+    let rules = kinds.iter().filter_map(|kind| {
         let is_allowed = |verb: &&str| {
-            find(&api, verb, kind.plural)
+            find(&api, verb, routed(&kinds, kind.plural))
                 .is_ok_and(|route| permission(&api, &state, route, Some(&namespace), None).allowed)
         };
         let verbs: Vec<&str> = super::discovery::verbs(kind).into_iter().filter(is_allowed).collect();

@@ -34,7 +34,7 @@ pub(super) async fn replacement(
 
 /// Adds the stored fields that a native object can't express. Those that came from its old template are derived anew.
 fn with_other_fields(stored: &WorkloadSpec, before: WorkloadSpec, after: WorkloadSpec) -> WorkloadSpec {
-    let old = stored.manifest.as_ref().map(|manifest| Controls::of(&manifest.object())).unwrap_or_default();
+    let old = stored.manifest.as_ref().map(Controls::of_manifest).unwrap_or_default();
     WorkloadSpec {
         manifest: after.manifest,
         schedule: after.schedule,

@@ -59,7 +59,7 @@ pub fn requested_version(call: &Call) -> Result<Option<LogIndex>, ApiError> {
 pub async fn open(call: &Call, selector: Selector, start: Start) -> Result<Response, ApiError> {
     match call.kind.store {
         Store::Workloads(projection) => {
-            of_workloads(call, Lister { kind: call.kind, projection, selector, format: call.format }, start).await
+            of_workloads(call, Lister { projection, selector, format: call.format }, start).await
         }
         Store::Configuration(store) => of_configuration(call, store, selector, start).await,
     }
@@ -117,7 +117,7 @@ async fn of_configuration(
 async fn of_workloads(call: &Call, lister: Lister, start: Start) -> Result<Response, ApiError> {
     let (api, timeout) = (call.api.clone(), call.params.timeout()?);
     let consistency = call.params.consistency()?;
-    let filter = workloads::filter(call, lister.projection, &lister.selector);
+    let filter = workloads::filter(call, lister.projection, &lister.selector).await?;
     // The buffer keeps lines in this form only for these clients. A change of pool may hide a workload from a tenant.
     let may_lose_sight = api.tenant().is_some_and(|tenant| tenant.rights.depend_on_pools());
     let is_plain =

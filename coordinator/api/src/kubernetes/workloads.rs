@@ -6,23 +6,29 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use engine::commands::{Command, Edit, EditableFields, Outcome};
+use manifest::Entry;
 use protocol::api::{API_VERSION, ClientMetadata, Metadata, WorkloadObject};
 use protocol::ids::{LogIndex, WorkloadKey, WorkloadName};
-use protocol::workload::{Controls, SpecError, WorkloadSpec, without_server, workload_of};
+use protocol::kinds::{Catalog, KindSpec, remove_at};
+use protocol::workload::{
+    Controls, NativeManifest, SpecError, WorkloadSpec, unchecked_workload_of, without_server, workload_in, workload_of,
+};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::call::Call;
 use super::format::{Format, json_response};
+use super::kinds::Store;
 use super::object::{name_of, to_json, version_of};
 use super::selector::Selector;
-use super::views::{Projection, job_selector, workload_object};
-use super::{controls, schedules};
+use super::views::{Projection, is_bare_pod, job_selector, member_of, workload_object};
+use super::{controls, revisions, schedules};
 use crate::archive::FoundWorkload;
 use crate::body::JsonResponse;
 use crate::errors::ApiError;
 use crate::objects::WorkloadCopy;
 use crate::watch::WorkloadFilter;
+use crate::workloads::admission::fleet_catalog;
 use crate::workloads::{Created, create_one, look_up, submit};
 use coordinator::handle::{Consistency, View};
 
@@ -32,20 +38,46 @@ pub fn key(call: &Call, name: &str) -> Option<WorkloadKey> {
 }
 
 /// Returns the workloads whose objects a request may select.
-pub fn filter(call: &Call, projection: Projection, selector: &Selector) -> WorkloadFilter {
-    let name = projection.selected_workload(selector).map(str::to_owned);
-    WorkloadFilter {
+pub async fn filter(call: &Call, projection: Projection, selector: &Selector) -> Result<WorkloadFilter, ApiError> {
+    let name = match selector.required(false, "metadata.name").filter(|_| projection == Projection::Pods) {
+        // Until the pod exists, its name does not tell whether it is a bare one.
+        Some(pod) if member_of(pod).is_some() => {
+            owner(call, projection, pod).await?.map(|own| own.workload.key.name.to_string())
+        }
+        Some(pod) => Some(pod.to_owned()),
+        None => projection.selected_workload(selector).map(str::to_owned),
+    };
+    Ok(WorkloadFilter {
         namespace: call.namespace.clone(),
         name,
         tenant: call.api.tenant(),
         with_tasks: projection == Projection::Pods,
-    }
+    })
 }
 
 /// Finds an object, and the workload that it is made from.
 pub async fn get(call: &Call, projection: Projection, name: &str) -> Result<Option<(Value, WorkloadCopy)>, ApiError> {
-    let Some(copy) = find(call, projection.workload_name(name)).await? else { return Ok(None) };
-    Ok(object(call, projection, &copy, name).map(|object| (object, copy)))
+    let Some(copy) = owner(call, projection, name).await? else { return Ok(None) };
+    Ok(object(projection, &copy, name).map(|object| (object, copy)))
+}
+
+/// Finds the workload that an object of this name would be made from.
+async fn owner(call: &Call, projection: Projection, name: &str) -> Result<Option<WorkloadCopy>, ApiError> {
+    if projection == Projection::Pods
+        && let Some(copy) = find(call, name).await?.filter(|copy| is_bare_pod(&copy.workload))
+    {
+        return Ok(Some(copy));
+    }
+    find(call, projection.workload_name(name)).await
+}
+
+/// Checks that the request's object is more than a member of this workload.
+pub fn check_writable(call: &Call, copy: &WorkloadCopy) -> Result<(), ApiError> {
+    if !matches!(call.kind.store, Store::Workloads(Projection::Pods)) || is_bare_pod(&copy.workload) {
+        return Ok(());
+    }
+    let (pod, workload) = (&call.name, &copy.workload.key);
+    Err(ApiError::MethodNotAllowed(format!("pod {pod} can only show a workload: change or delete {workload} instead")))
 }
 
 /// Finds a workload in the request's namespace.
@@ -55,8 +87,8 @@ pub async fn find(call: &Call, name: &str) -> Result<Option<WorkloadCopy>, ApiEr
     look_up(&call.api, key, consistency).await
 }
 
-pub fn object(call: &Call, projection: Projection, copy: &WorkloadCopy, name: &str) -> Option<Value> {
-    projection.objects(call.kind, copy, &Selector::default()).into_iter().find(|object| name_of(object) == name)
+pub fn object(projection: Projection, copy: &WorkloadCopy, name: &str) -> Option<Value> {
+    projection.objects(copy, &Selector::default()).into_iter().find(|object| name_of(object) == name)
 }
 
 /// An object as it was stored.
@@ -92,8 +124,10 @@ pub async fn create(
     client: ClientMetadata,
 ) -> Result<(Stored, Vec<String>), ApiError> {
     let name = &name_of(&new).to_owned();
-    let entry =
-        Box::new(spec.map_or_else(|| workload(call, projection, &new), |spec| named(call, name, *spec))?.into());
+    let entry = Box::new(Entry::from(match spec {
+        Some(spec) => named(call, name, *spec)?,
+        None => Box::pin(submitted(call, projection, &new)).await?,
+    }));
     // The next request reuses this memory while it is still in the CPU's cache.
     drop(new);
     let key = key(call, name).ok_or_else(|| call.kind.not_found(name))?;
@@ -114,7 +148,7 @@ async fn stored(
 ) -> Result<Stored, ApiError> {
     let found = match copy {
         Some(copy) if projection == Projection::Workload => return Ok(Stored::Workload(copy)),
-        Some(copy) => object(call, projection, &copy, name),
+        Some(copy) => object(projection, &copy, name),
         None => Box::pin(get(call, projection, name)).await?.map(|(object, _)| object),
     };
     found.map(Stored::Json).ok_or_else(|| call.kind.not_found(name))
@@ -129,16 +163,30 @@ pub async fn update(
     mut client: ClientMetadata,
     warnings: &mut Vec<String>,
 ) -> Result<Stored, ApiError> {
+    check_writable(call, copy)?;
     let (name, workload) = (name_of(current), &copy.workload);
+    let read = if workload.runs.is_none() && workload.spec.defined_kind().is_some() {
+        unchecked_workload_of
+    } else {
+        workload_of
+    };
     let old = EditableFields::of(&workload.spec);
-    let before = self::workload(call, projection, current)?.spec;
-    let after = self::workload(call, projection, new)?;
+    let before = self::workload(call, projection, current, read)?.spec;
+    let after = self::workload(call, projection, new, read)?;
     let fields = if workload.runs.is_none() {
         let stated_priority = after.spec.priority;
-        let mut fields = changed_fields(call, projection, (current, before), (new, after.spec), old.clone())?;
+        let revised = revisions::changed_manifest(call, workload, [&before, &after.spec]);
+        let revised = revised.map_err(|error| in_own_fields(call, projection, name, error))?;
+        let mut fields = changed_fields(call, projection, (current, before), (new, after.spec), &workload.spec)?;
         if projection != Projection::Workload {
             let found = controls::edit(call, workload, [current, new], stated_priority, &mut fields).await?;
             warnings.extend(found.iter().map(ToString::to_string));
+        }
+        if let Some(manifest) = revised {
+            let command =
+                revisions::command(call, (workload, version_of(current)), (manifest, fields), client, warnings);
+            let command = command.await.map_err(|error| in_own_fields(call, projection, name, error))?;
+            return commit(call, projection, workload.key.clone(), &command).await;
         }
         fields
     } else if after.spec == before || (!workload.cancel_requested && differs_only_in_hold(&before, &after.spec)) {
@@ -193,22 +241,23 @@ fn changed_fields(
     projection: Projection,
     (current, before): (&Value, WorkloadSpec),
     (new, after): (&Value, WorkloadSpec),
-    stored: EditableFields,
+    stored: &WorkloadSpec,
 ) -> Result<EditableFields, ApiError> {
+    let kind = stored.manifest.as_ref().and_then(NativeManifest::kind);
     let (texts, remedy) = match projection {
         Projection::Workload => {
             ([to_json(&before), to_json(&after)], format!("only {} can", EditableFields::NAMES.join(", ")))
         }
         _ => (
-            [comparable(current), comparable(new)],
+            [current, new].map(|object| comparable(kind, object)),
             "edit the workload of this name for its time limit, priority, pool or placement".into(),
         ),
     };
     let names: std::collections::BTreeSet<&String> =
         texts.iter().filter_map(Value::as_object).flat_map(Map::keys).collect();
     let is_editable = |name: &str| match projection {
-        Projection::Workload => EditableFields::NAMES.contains(&name),
-        _ => name == "suspend",
+        Projection::Workload => EditableFields::NAMES.contains(&name) || (name == "manifest" && stored.is_serving()),
+        _ => stored.is_serving(),
     };
     let fixed = names.into_iter().filter(|name| !is_editable(name) && texts[0][name] != texts[1][name]);
     let problem = format!("field is immutable: it can't be changed after the submission; {remedy}");
@@ -218,7 +267,9 @@ fn changed_fields(
         return Err(call.kind.invalid(name_of(current), faults));
     }
     // A file that holds its workload by the manifest's `suspend` has no `hold`, and asks for no release by that.
-    let is_suspended = after.manifest.as_ref().is_some_and(|manifest| Controls::of(&manifest.object()).holds());
+    let is_suspended =
+        after.manifest.as_ref().is_some_and(|manifest| Controls::of_kind(kind, &manifest.object()).holds());
+    let stored = EditableFields::of(stored);
     let keeps_hold = projection == Projection::Workload && is_suspended && new["spec"]["hold"].is_null();
     Ok(EditableFields {
         pool: pick(before.pool, after.pool, stored.pool),
@@ -236,8 +287,9 @@ pub(super) fn pick<T: PartialEq>(before: T, after: T, stored: T) -> T {
     if before == after { stored } else { after }
 }
 
-/// Returns a native object's specification without the empty values that typed clients add.
-fn comparable(object: &Value) -> Value {
+/// Returns a native object's specification with its defaults, without `suspend`, and without the empty values that typed
+/// clients add.
+pub(super) fn comparable(kind: Option<&KindSpec>, object: &Value) -> Value {
     fn prune(value: &mut Value) {
         match value {
             Value::Array(items) => items.iter_mut().for_each(prune),
@@ -248,7 +300,12 @@ fn comparable(object: &Value) -> Value {
             _ => {}
         }
     }
-    let mut spec = own_spec(object).into_owned();
+    let mut object = json!({"spec": own_spec(object)});
+    if let Some(kind) = kind {
+        kind.add_defaults(&mut object);
+        kind.suspend.iter().for_each(|field| drop(remove_at(&mut object, field.as_str())));
+    }
+    let mut spec = object["spec"].take();
     prune(&mut spec);
     spec
 }
@@ -262,15 +319,32 @@ pub fn own_spec(object: &Value) -> Cow<'_, Value> {
     spec
 }
 
+/// Reads a new object as a workload.
+async fn submitted(call: &Call, projection: Projection, object: &Value) -> Result<WorkloadObject, ApiError> {
+    let built_in = Catalog::default();
+    match workload(call, projection, object, |manifest| workload_in(manifest, &built_in)) {
+        Err(_) if built_in.has_missed() => {
+            let catalog = fleet_catalog(&call.api).await?;
+            workload(call, projection, object, |manifest| workload_in(manifest, &catalog))
+        }
+        result => result,
+    }
+}
+
 /// Reads an object as a workload.
-fn workload(call: &Call, projection: Projection, object: &Value) -> Result<WorkloadObject, ApiError> {
+fn workload(
+    call: &Call,
+    projection: Projection,
+    object: &Value,
+    read: impl Fn(&Value) -> Result<WorkloadObject, Vec<SpecError>>,
+) -> Result<WorkloadObject, ApiError> {
     let (kind, name) = (call.kind, name_of(object));
     if projection != Projection::Workload {
         let mut metadata = without_server(&object["metadata"]);
         metadata.extend([("name".into(), json!(name)), ("namespace".into(), json!(call.namespace))]);
         let manifest =
             json!({"apiVersion": kind.api_version, "kind": kind.name, "metadata": metadata, "spec": own_spec(object)});
-        return workload_of(&manifest).map_err(|faults| kind.invalid(name, faults));
+        return read(&manifest).map_err(|faults| kind.invalid(name, faults));
     }
     let spec = Deserialize::deserialize(&object["spec"]).map_err(|error| kind.invalid_field(name, "spec", error))?;
     named(call, name, spec)

@@ -28,13 +28,15 @@ use crate::errors::ApiError;
 use crate::workloads::warning_headers;
 
 /// How often a patch is repeated for an object that changes meanwhile, or a name is generated.
-const ROUNDS: u32 = 8;
+pub const ROUNDS: u32 = 8;
 
 pub async fn create(call: &Call, body: &RequestBody) -> Result<Response, ApiError> {
     let mut object = Value::from(parse_object(call, body)?);
     if !name_of(&object).is_empty() {
-        // The engine takes the repeated creation of an identical configuration object for a success.
-        if !call.kind.is_namespaced() && Box::pin(find(call, name_of(&object))).await?.is_some() {
+        // The engine takes the repeated creation of an identical configuration object for a success, and it knows
+        // nothing of the names of members.
+        let needs_look = matches!(call.kind.store, Store::Configuration(_) | Store::Workloads(Projection::Pods));
+        if needs_look && Box::pin(find(call, name_of(&object))).await?.is_some() {
             return Err(call.kind.exists(name_of(&object)));
         }
         return write(call, None, object, None).await;
@@ -120,18 +122,29 @@ pub async fn check_right_to_change(call: &mut Call, current: &Found) -> Result<(
     }
 }
 
-async fn has_changed(call: &Call, before: Option<&Found>) -> Result<bool, ApiError> {
+pub async fn has_changed(call: &Call, before: Option<&Found>) -> Result<bool, ApiError> {
     let version = |(object, _): &Found| version_of(object);
     Ok(find(call, &call.name).await?.as_ref().map(version) != before.map(version))
 }
 
-/// Stores an object in place of `current`. `applied` has the fields of a server-side apply.
 async fn write(
+    call: &Call,
+    current: Option<&Found>,
+    new: Value,
+    applied: Option<&Value>,
+) -> Result<Response, ApiError> {
+    let (object, warnings) = store(call, current, new, applied).await?;
+    let code = if current.is_some() { StatusCode::OK } else { StatusCode::CREATED };
+    Ok((code, warning_headers(&warnings), object.respond(call.format)).into_response())
+}
+
+/// Stores an object in place of `current`, and returns it with warnings. `applied` has the fields of a server-side apply.
+pub async fn store(
     call: &Call,
     current: Option<&Found>,
     mut new: Value,
     applied: Option<&Value>,
-) -> Result<Response, ApiError> {
+) -> Result<(Stored, Vec<String>), ApiError> {
     let before = current.map_or(&Value::Null, |(object, _)| object);
     let Prepared { client, spec, mut warnings } = prepare(call, before, &mut new, applied)?;
     let unstored = call.dry_run.is_on().then(|| new.clone());
@@ -171,8 +184,7 @@ async fn write(
         remove_nulls(&mut shown);
         object = Stored::Json(shown);
     }
-    let code = if current.is_some() { StatusCode::OK } else { StatusCode::CREATED };
-    Ok((code, warning_headers(&warnings), object.respond(call.format)).into_response())
+    Ok((object, warnings))
 }
 
 /// Returns true if an object was rejected because the pool that it names, or its parent, does not exist.
@@ -180,7 +192,9 @@ async fn lacks_only_its_pool(call: &Call, object: &Value, error: &ApiError) -> R
     let ApiError::OfObject { cause, .. } = error else { return Ok(false) };
     let is_about_pool = |fault: &SpecError| ["spec.parent", "spec.pool"].contains(&fault.field.as_str());
     let path = match call.kind.store {
-        Store::Workloads(Projection::Native(_) | Projection::Scheduled(_)) => &object["metadata"]["labels"][POOL_LABEL],
+        Store::Workloads(Projection::Native(_) | Projection::Scheduled(_) | Projection::Pods) => {
+            &object["metadata"]["labels"][POOL_LABEL]
+        }
         _ if call.kind.name == POOL_KIND => &object["spec"]["parent"],
         _ => &object["spec"]["pool"],
     };

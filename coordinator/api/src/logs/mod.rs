@@ -136,7 +136,8 @@ fn select_log(workload: &Workload, requested: LogRequest) -> LogSource {
                 worker: requested.worker,
             };
             let has_run = attempt.running_at.or(attempt.ended_at).is_some();
-            let rank = requested.worker.filter(|_| has_run && workload.spec.framework() == Ok(Framework::Batch));
+            let has_ranks = workload.spec.framework() == Ok(Framework::Batch) && workload.spec.defined_kind().is_none();
+            let rank = requested.worker.filter(|_| has_run && has_ranks);
             LogSource::Log(query, rank.map(|rank| MemberLines::new(attempt.full_placement(), completions, rank)))
         }
         None if workload.phase.is_terminal() || !attempts.is_empty() => {

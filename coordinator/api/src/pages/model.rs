@@ -187,7 +187,10 @@ pub fn row(workload: &Workload, waiting: Option<&Waiting>) -> WorkloadRow {
     let waiting = waiting.filter(|_| workload.phase == Phase::Queued);
     WorkloadRow {
         key: workload.key.clone(),
-        framework: workload.spec.framework().map(|f| f.to_string()).unwrap_or_default(),
+        framework: match workload.spec.defined_kind() {
+            Some(kind) => kind.kind.clone(),
+            None => workload.spec.framework().map(|f| f.to_string()).unwrap_or_default(),
+        },
         request: request(workload),
         phase: workload.phase,
         submitted_at: workload.submitted_at,

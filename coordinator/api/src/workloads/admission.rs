@@ -9,6 +9,7 @@ use engine::level::Level;
 use manifest::{Digests, Entry, NamePrefix};
 use protocol::api::{API_VERSION, ClientMetadata, WorkloadObject};
 use protocol::ids::{Namespace, PoolName, Uid, WorkloadKey};
+use protocol::kinds::Catalog;
 use protocol::sku::Sku;
 use protocol::workload::{Controls, QUEUE_LABEL, ScheduledKind, SpecError, Timetable, WorkloadSpec};
 
@@ -27,6 +28,7 @@ pub struct Admission {
     /// The state, if any workload needs it. Plain workloads are admitted without a read.
     seen: Option<Box<ViewCopy>>,
     models: Option<BTreeSet<Sku>>,
+    catalog: Option<Catalog>,
     digests: Digests,
     generated: HashSet<WorkloadKey>,
 }
@@ -42,7 +44,14 @@ impl Admission {
             true => Some(api.read(Consistency::Linearizable, |view| Box::new(view.copy())).await?),
             false => None,
         };
-        Ok(Self { api: api.clone(), seen, models: None, digests: Digests::default(), generated: HashSet::new() })
+        Ok(Self {
+            api: api.clone(),
+            seen,
+            models: None,
+            catalog: None,
+            digests: Digests::default(),
+            generated: HashSet::new(),
+        })
     }
 
     /// Returns true if the admission may take long.
@@ -61,13 +70,17 @@ impl Admission {
             workload.metadata.name = key.name.clone();
         }
         let spec = &mut workload.spec;
+        let mut faults = self.load_contents(&key.namespace, spec);
+        if let Some(seen) = self.seen.as_ref().filter(|_| spec.manifest.is_some()) {
+            spec.resolve_kind(self.catalog.get_or_insert_with(|| seen.state.definitions.catalog()));
+        }
         self.resolve_models(spec)?;
-        let mut faults = self.load_claim_templates(&key.namespace, spec);
         faults.extend(spec.problems());
         if faults.is_empty() {
             faults = manifest::problems(spec);
         }
         faults.extend(spec.schedule_problems(&key.name));
+        faults.extend(spec.kind_problems(key.name.as_str()));
         faults.extend(issuer::token_problem(&self.api, spec));
         faults.extend(workload.metadata.of_client().iter().flat_map(ClientMetadata::problems));
         faults.extend(namespace_problem(&key.namespace));
@@ -110,11 +123,11 @@ impl Admission {
         unknown.first().map_or(Ok(()), |error| Err(ApiError::Malformed(error.to_string())))
     }
 
-    /// Fills in the claim templates that have only a digest, as in an exported workload, because their devices count
-    /// for quota. Returns an error for each that is not stored.
-    fn load_claim_templates(&self, namespace: &Namespace, spec: &mut WorkloadSpec) -> Vec<SpecError> {
+    /// Fills in the objects that have only a digest, as in an exported workload, if the gang depends on them. Returns an
+    /// error for each that is not stored.
+    fn load_contents(&self, namespace: &Namespace, spec: &mut WorkloadSpec) -> Vec<SpecError> {
         let mut faults = vec![];
-        for object in spec.objects.iter_mut().filter(|object| object.is_claim_template() && object.content.is_none()) {
+        for object in spec.objects.iter_mut().filter(|object| object.shapes_gang() && object.content.is_none()) {
             object.content =
                 self.seen.as_ref().and_then(|seen| seen.state.contents.get(namespace, &object.digest)).cloned();
             if object.content.is_none() {
@@ -130,7 +143,8 @@ impl Admission {
     fn complete(&mut self, key: &WorkloadKey, spec: &mut WorkloadSpec) -> Result<Vec<SpecError>, Vec<SpecError>> {
         let Some(seen) = &self.seen else { return Ok(vec![]) };
         let defaults = self.api.settings().default_requests;
-        let mut warnings = spec.manifest.as_mut().map(|manifest| manifest.complete(defaults)).unwrap_or_default();
+        let mut warnings =
+            Vec::from_iter(spec.manifest.iter_mut().flat_map(|one| one.complete_with(&spec.objects, defaults)));
         let has_unplanned_rules = match &mut spec.manifest {
             Some(manifest) if seen.state.level < Level(7) => {
                 manifest.for_level_6()?;
@@ -162,9 +176,16 @@ impl Admission {
                 });
             }
         }
+        let of_manifest = Controls::of_kind(manifest.kind(), &object);
+        spec.hold |= spec.is_scaled_to_zero();
         // These come first, because only the first warnings are shown.
-        Ok([controls::translate(Controls::of(&object), &seen.state, &key.namespace, spec), warnings].concat())
+        Ok([controls::translate(of_manifest, &seen.state, &key.namespace, spec), warnings].concat())
     }
+}
+
+/// Returns the kinds and training runtimes that administrators have added.
+pub(crate) async fn fleet_catalog(api: &Api) -> Result<Catalog, ApiError> {
+    Ok(api.read(Consistency::Linearizable, |view| view.state.definitions.clone()).await?.catalog())
 }
 
 /// Returns the key under which a specification runs: its own, or one like those of its runs.

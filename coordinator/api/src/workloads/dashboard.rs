@@ -148,11 +148,10 @@ fn requests_upgrade(headers: &HeaderMap) -> bool {
 fn target(workload: &Workload) -> Result<DashboardTarget, ApiError> {
     let key: &WorkloadKey = &workload.key;
     let none = |why: String| Err(ApiError::Conflict(why));
-    let framework = workload.spec.framework().map_err(|error| ApiError::Conflict(error.to_string()))?;
+    let framework = workload.spec.framework_of_page().map_err(|error| ApiError::Conflict(error.to_string()))?;
     if framework == Framework::Batch {
-        return none(format!(
-            "workload {key} is a batch workload and has no dashboard; Ray and Spark workloads have one"
-        ));
+        let kind = workload.spec.defined_kind().map_or("batch workload", |kind| &kind.kind);
+        return none(format!("workload {key} is a {kind} and has no dashboard; Ray and Spark workloads have one"));
     }
     let conf = workload.spec.spark_property(SPARK_UI);
     if conf.is_some_and(|value| value.trim().eq_ignore_ascii_case("false")) {

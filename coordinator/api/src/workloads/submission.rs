@@ -4,6 +4,7 @@
 use manifest::{Budget, Context, Entry, Problem, Source, json_repeats_key};
 use protocol::api::{API_VERSION, WorkloadObject};
 use protocol::ids::Namespace;
+use protocol::kinds::Catalog;
 use protocol::workload::{SpecError, is_native};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -72,18 +73,28 @@ pub async fn read(api: &Api, body: RequestBody, namespace: Option<&Namespace>) -
         tried => tried.and_then(Result::err),
     };
     let namespace = namespace.cloned();
-    api.compute(move || read_any(&body, namespace.as_ref(), single_error)).await?
+    let read = move |catalog: &Catalog, single_error| {
+        let namespace = namespace.as_ref().map(|name| (name, "the namespace in the path"));
+        read_any(&body, Context { namespace, models: None, catalog: Some(catalog) }, single_error)
+    };
+    let with_built_in = move || {
+        let catalog = Catalog::default();
+        (read(&catalog, single_error), catalog.has_missed().then_some(read))
+    };
+    match api.compute(with_built_in).await? {
+        (result, None) => result,
+        (_, Some(read)) => {
+            let catalog = super::admission::fleet_catalog(api).await?;
+            api.compute(move || read(&catalog, None)).await?
+        }
+    }
 }
 
 /// Tries each form at most once. The parser of a wrong form stops at the first field that it doesn't know.
-fn read_any(
-    body: &RequestBody,
-    namespace: Option<&Namespace>,
-    single_error: Option<ApiError>,
-) -> Result<Submitted, ApiError> {
+fn read_any(body: &RequestBody, context: Context<'_>, single_error: Option<ApiError>) -> Result<Submitted, ApiError> {
     let checked = body.check_list()?;
     if needs_text_warnings(body) {
-        return read_as_file(checked.bytes, namespace);
+        return read_as_file(checked.bytes, context);
     }
     let list_error = match checked.parse::<List>() {
         Ok(List { kind, mut items, .. }) if LISTS.contains(&kind.as_str()) => {
@@ -93,16 +104,16 @@ fn read_any(
         other => other.err(),
     };
     single_error.map_or_else(|| single(body), Err).or_else(|single_error| match (checked.parse::<Head>(), list_error) {
-        (Ok(head), _) if !head.is_plain() => read_as_file(checked.bytes, namespace),
+        (Ok(head), _) if !head.is_plain() => read_as_file(checked.bytes, context),
         (head, list_error)
             if head.as_ref().err().into_iter().chain(&list_error).chain([&single_error]).any(is_repeat) =>
         {
-            read_as_file(checked.bytes, namespace)
+            read_as_file(checked.bytes, context)
         }
-        (Err(_), _) if body.text().is_some_and(has_better_errors_as_file) => read_as_file(checked.bytes, namespace),
+        (Err(_), _) if body.text().is_some_and(has_better_errors_as_file) => read_as_file(checked.bytes, context),
         (Ok(head), Some(error)) if head.is_list() => Err(error),
         // Several documents and UTF-16 are read only as a file.
-        (Err(_), _) if body.contains("\n---") || body.is_utf_16() => read_as_file(checked.bytes, namespace),
+        (Err(_), _) if body.contains("\n---") || body.is_utf_16() => read_as_file(checked.bytes, context),
         (Err(_), Some(error)) if body.contains("\"items\"") || body.contains("items:") => Err(error),
         _ => Err(single_error),
     })
@@ -141,12 +152,11 @@ fn reread_yaml(body: &RequestBody, workloads: &mut [WorkloadObject]) {
     }
 }
 
-fn read_as_file(body: &[u8], namespace: Option<&Namespace>) -> Result<Submitted, ApiError> {
+fn read_as_file(body: &[u8], context: Context<'_>) -> Result<Submitted, ApiError> {
     let source = [Source::within(Budget::LIST, "body", None, body.to_vec()).map_err(|problem| error(&[problem]))?];
-    let context = Context { namespace: namespace.map(|name| (name, "the namespace in the path")), models: None };
     let mut entries = manifest::read_workloads(&source, context).map_err(|problems| error(&problems))?;
     Ok(match entries.len() {
-        1 if !source[0].has_list && namespace.is_some() => Submitted::Single(Box::new(entries.remove(0))),
+        1 if !source[0].has_list && context.namespace.is_some() => Submitted::Single(Box::new(entries.remove(0))),
         _ => Submitted::List(entries),
     })
 }

@@ -165,7 +165,16 @@ impl Core {
             })
             .await
             .unwrap();
-        let report = AttemptReport { attempt, revision, state, resized: None, landed: vec![], at: now(), progress };
+        let report = AttemptReport {
+            attempt,
+            revision,
+            state,
+            resized: None,
+            landed: vec![],
+            at: now(),
+            progress,
+            object: None,
+        };
         self.handle.propose(Command::Report { cluster, report }).await.unwrap();
     }
 }
@@ -317,6 +326,7 @@ pub fn info(name: &str, region: &str, skus: &[&str]) -> ClusterInfo {
         prices: skus.iter().map(|s| Price { sku: Sku::parse(s).unwrap(), milli_per_gpu_hour: 3000 }).collect(),
         separates_jobs: false,
         features: Default::default(),
+        kinds: Default::default(),
     }
 }
 

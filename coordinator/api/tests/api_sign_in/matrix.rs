@@ -4,12 +4,23 @@ use access::dev_issuer::DevIssuer;
 use api::routes::Route;
 use serde_json::{Value, json};
 
+use super::samples::{flock_kind, native};
 use super::{Site, job, object};
 
 const ROLES: [&str; 4] = ["viewer", "submitter", "operator", "admin"];
 
 /// The paths and plurals of the kinds that are made from workloads.
-const VIEWS: [(&str, &str); 7] = [
+const VIEWS: [(&str, &str); 17] = [
+    ("/apis/kubeflow.org/v1", "pytorchjobs"),
+    ("/apis/kubeflow.org/v2beta1", "mpijobs"),
+    ("/apis/jobset.x-k8s.io/v1alpha2", "jobsets"),
+    ("/apis/trainer.kubeflow.org/v1alpha1", "trainjobs"),
+    ("/apis/apps/v1", "deployments"),
+    ("/apis/apps/v1", "statefulsets"),
+    ("/apis/leaderworkerset.x-k8s.io/v1", "leaderworkersets"),
+    ("/apis/ray.io/v1", "rayclusters"),
+    ("/apis/ray.io/v1", "rayservices"),
+    ("/apis/birds.example/v1", "flocks"),
     ("/apis/batch/v1", "jobs"),
     ("/apis/ray.io/v1", "rayjobs"),
     ("/apis/sparkoperator.k8s.io/v1beta2", "sparkapplications"),
@@ -52,13 +63,17 @@ fn expected(route: &Route) -> (&'static str, Object) {
         Some(rest) if route.kind == *plural => format!("…{}", rest.replace(plural, "workloads")),
         _ => path,
     });
+    let path = path.replace("/apis/{group}/{version}", "…").replace("{plural}", "workloads");
+    let path = path.replace("/apis/trainer.kubeflow.org/v1alpha1/clustertrainingruntimes", "…/workloadkinds");
     let path =
         path.replace(api::ROOT, "…").replace("/namespaces/{namespace}/workloads", "/W").replace("/{namespace}", "");
-    let path = path.trim_end_matches("/status").trim_end_matches("/log");
+    let path = path.trim_end_matches("/status").trim_end_matches("/log").trim_end_matches("/scale");
     match (route.method.as_str(), path.trim_end_matches("/{name}")) {
         ("GET", "/api/v1/namespaces") => ("viewer", Object::Shared),
         ("POST" | "PUT" | "PATCH", "/api/v1/namespaces") => ("submitter", Object::Shared),
         ("GET", "/retention" | "/warnings") => ("viewer", Object::Shared),
+        ("GET", "…/workloadkinds") => ("viewer", Object::Shared),
+        (_, "…/workloadkinds") => ("admin", Object::Everything),
         ("PUT", "/retention") => ("admin", Object::Everything),
         ("PUT" | "PATCH", "…/W") | ("POST", "…/W/{name}/hold" | "…/W/{name}/release") => {
             ("submitter", Object::Workload)
@@ -124,7 +139,10 @@ fn request(route: &Route, event: &str) -> (String, Value) {
     let scope = json!({"role": "viewer", "subjects": [{"kind": "User", "name": "x"}], "namespaces": ["team-a"], "pools": ["research"]});
     let mut new = job("new", json!({"pool": "research"}));
     new["metadata"]["namespace"] = json!("team-a");
-    let (name, body) = match (route.verb, route.kind) {
+    let kind = if route.path.contains("{plural}") { "flocks" } else { route.kind };
+    let (name, body) = match (route.verb, kind) {
+        (_, "workloadkinds") => ("flocks.birds.example", object("WorkloadKind", "flocks.birds.example", flock_kind())),
+        (_, "clustertrainingruntimes") => ("torch", native(kind, "torch")),
         (_, "resourcepools") => ("research", object("ResourcePool", "research", json!({"parent": "ml"}))),
         (_, "ownershiprules") => ("team-a", object("OwnershipRule", "team-a", json!({"pool": "research"}))),
         (_, "datalocations") => {
@@ -136,12 +154,12 @@ fn request(route: &Route, event: &str) -> (String, Value) {
         (_, "retention") => ("", json!({"period": "7d"})),
         (_, "revocations") => ("", json!({"identity": "cluster/east"})),
         ("create", "workloads") => ("", json!({"kind": "List", "items": [new]})),
-        (_, kind @ ("jobs" | "rayjobs" | "sparkapplications" | "cronjobs" | "scheduledsparkapplications")) => {
+        (_, "namespaces") => ("", json!({"metadata": {"name": "team-a"}})),
+        ("get", "pods") => ("train-0", Value::Null),
+        (_, "events") => (event, Value::Null),
+        _ if VIEWS.iter().any(|(_, plural)| *plural == kind) => {
             (kind, native(kind, if route.verb == "create" { "new" } else { kind }))
         }
-        (_, "namespaces") => ("", json!({"metadata": {"name": "team-a"}})),
-        (_, "pods") => ("train-0", Value::Null),
-        (_, "events") => (event, Value::Null),
         ("update", "workloads") => ("train", job("train", json!({}))),
         ("rerun", _) | (_, "tasks") => ("sweep", json!({"indexes": "1"})),
         ("forget", _) => ("train", json!({"reason": "it is gone"})),
@@ -152,39 +170,12 @@ fn request(route: &Route, event: &str) -> (String, Value) {
         "PATCH" => json!({"metadata": {"labels": {"changed": "yes"}}}),
         _ => Value::Null,
     };
-    let mut path = route.path.replace("{namespace}", "team-a").replace("{name}", name).replace("{node}", "gpu-1");
+    let path = route.path.replace("{group}", "birds.example").replace("{version}", "v1").replace("{plural}", kind);
+    let mut path = path.replace("{namespace}", "team-a").replace("{name}", name).replace("{node}", "gpu-1");
     if route.verb == "deletecollection" {
         path += &format!("?fieldSelector=metadata.name={name}");
     }
     (path, body)
-}
-
-/// Returns a manifest of this kind for the pool `research`.
-pub fn native(plural: &str, name: &str) -> Value {
-    let template =
-        json!({"spec": {"restartPolicy": "Never", "containers": [{"name": "main", "image": "train-command"}]}});
-    let (api_version, kind, spec) = match plural {
-        "jobs" => ("batch/v1", "Job", json!({"template": template})),
-        "cronjobs" => {
-            ("batch/v1", "CronJob", json!({"schedule": "@yearly", "jobTemplate": {"spec": {"template": template}}}))
-        }
-        "scheduledsparkapplications" => {
-            let spec = json!({"schedule": "@yearly", "template": native("sparkapplications", name)["spec"]});
-            ("sparkoperator.k8s.io/v1beta2", "ScheduledSparkApplication", spec)
-        }
-        "rayjobs" => (
-            "ray.io/v1",
-            "RayJob",
-            json!({"entrypoint": "x", "rayClusterSpec": {"headGroupSpec": {"template": template}}}),
-        ),
-        _ => {
-            let spec = json!({"type": "Python", "mode": "cluster", "image": "train-command", "sparkVersion": "4.0.1",
-                "mainApplicationFile": "local:///a.py", "driver": {}, "executor": {}});
-            ("sparkoperator.k8s.io/v1beta2", "SparkApplication", spec)
-        }
-    };
-    let metadata = json!({"name": name, "labels": {"tidewater.dev/pool": "research"}});
-    json!({"apiVersion": api_version, "kind": kind, "metadata": metadata, "spec": spec})
 }
 
 async fn site() -> Site {
@@ -201,7 +192,10 @@ async fn site() -> Site {
     site.create("namespaces/team-a/workloads", job("covert", json!({"data": [{"name": "corpus"}]}))).await;
     site.finish_upgrade().await;
     site.create("namespaces/team-a/workloads", job("sweep", json!({"array": {"indexes": "0-1"}}))).await;
-    for (root, plural) in &VIEWS[..5] {
+    site.create("workloadkinds", object("WorkloadKind", "flocks.birds.example", flock_kind())).await;
+    let runtimes = "/apis/trainer.kubeflow.org/v1alpha1/clustertrainingruntimes";
+    assert_eq!(site.ask(&site.root, "POST", runtimes, &native("clustertrainingruntimes", "torch")).await.code, 201);
+    for (root, plural) in VIEWS.iter().filter(|(_, plural)| *plural != "events") {
         let created =
             site.ask(&site.root, "POST", &format!("{root}/namespaces/team-a/{plural}"), &native(plural, plural)).await;
         assert_eq!(created.code, 201, "{}", created.body);
@@ -241,7 +235,9 @@ async fn send(site: &Site, token: &str, route: &Route, query: &str) -> (u16, Str
 async fn contents(site: &Site) -> Vec<Value> {
     let mut all =
         vec![site.get(&site.root, "/auth/tokens").await.json(), site.get(&site.root, "/revocations").await.json()];
-    for kind in ["workloads", "resourcepools", "ownershiprules", "datalocations", "accessbindings", "clusters"] {
+    for kind in
+        ["workloads", "resourcepools", "ownershiprules", "datalocations", "accessbindings", "clusters", "workloadkinds"]
+    {
         let list = site.get(&site.root, &format!("…/{kind}")).await.json();
         all.extend(list["items"].as_array().unwrap().iter().map(|item| item["metadata"].clone()));
     }

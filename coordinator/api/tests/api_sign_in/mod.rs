@@ -4,6 +4,7 @@ mod issuers;
 mod limits;
 mod matrix;
 mod min_run_time;
+mod samples;
 mod sessions;
 mod spans;
 mod tokens;
@@ -24,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 use crate::api_core::http::{Answer, Served, Streamed, serve};
 use crate::api_core::{Core, info, node};
 
-pub use matrix::native;
+pub use samples::native;
 
 /// A federation with 8 GPUs, the pools `ml`, `ml/research` and `other`, and the admin `root`.
 struct Site {

@@ -41,6 +41,11 @@ impl State {
                 self.check_workload(rights, "change this schedule", Role::Submitter, &change.key)?;
                 self.check_submission(rights, &change.key, change.spec.pool.as_ref())
             }
+            Command::Revise(change) => {
+                self.check_workload(rights, "change this workload", Role::Submitter, &change.key)?;
+                let pool = self.workload(&change.key).map(|workload| workload.pool.clone().into());
+                self.check_submission(rights, &change.key, change.fields.pool.as_ref().or(pool.as_ref()))
+            }
             Command::Forget { key, .. } => self.check_workload(rights, "forget this attempt", Role::Operator, key),
             Command::Resume { key, .. } => self.check_workload(rights, "resume this workload", Role::Operator, key),
             Command::Rerun { key, .. } => self.check_workload(rights, "rerun these tasks", Role::Submitter, key),

@@ -97,6 +97,7 @@ impl Projection {
             prices: vec![],
             separates_jobs: false,
             features: Features::OF_KUBERNETES,
+            kinds: self.state.definitions.catalog().kinds().map(|kind| kind.resource()).collect(),
         };
         let (incarnation, last_command) = (Incarnation(0), CommandNumber(0));
         self.must(Command::Join { info, incarnation, last_command, attempts: vec![] })?;

@@ -257,6 +257,7 @@ impl Projection {
             landed: vec![],
             at: self.now,
             progress: None,
+            object: None,
         };
         let cluster = attempt.cluster.clone();
         // A refused report changes nothing: the attempt goes on.
@@ -292,6 +293,7 @@ impl Projection {
             landed: vec![],
             at: self.now,
             progress: None,
+            object: None,
         };
         let _outcome = self.apply(Command::Report { cluster: attempt.cluster.clone(), report });
         frames::release(&mut self.capacity, &self.state, &attempt, members);

@@ -40,6 +40,8 @@ pub struct ChangedKeys {
     pub data: BTreeSet<DataName>,
     /// True if access bindings may have changed.
     pub bindings: bool,
+    /// True if a kind or a training runtime has changed.
+    pub definitions: bool,
 }
 
 impl ChangedKeys {
@@ -52,6 +54,7 @@ impl ChangedKeys {
             self.owners.append(&mut other.owners);
             self.data.append(&mut other.data);
             self.bindings |= other.bindings;
+            self.definitions |= other.definitions;
         }
     }
 
@@ -68,7 +71,7 @@ impl ChangedKeys {
 
     /// Returns true if a pool, an ownership rule, a data location or a binding changed.
     pub fn has_configuration(&self) -> bool {
-        self.bindings || !(self.pools.is_empty() && self.owners.is_empty() && self.data.is_empty())
+        self.bindings || self.definitions || !(self.pools.is_empty() && self.owners.is_empty() && self.data.is_empty())
     }
 }
 

@@ -194,6 +194,11 @@ impl<'a> CommandContext<'a> {
         self.changed.data.insert(data.clone());
     }
 
+    /// Marks the definitions as changed.
+    pub(super) fn definitions_changed(&mut self) {
+        self.changed.definitions = true;
+    }
+
     /// Marks the access bindings as changed.
     pub(super) fn bindings_changed(&mut self) {
         self.changed.bindings = true;

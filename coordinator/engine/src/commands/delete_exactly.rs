@@ -1,7 +1,7 @@
 //! Deletes an object only if it is still the one that the user saw. It may have changed since, or
 //! another object may have its name.
 
-use protocol::ids::{BindingName, DataName, LogIndex, Namespace, PoolName, Uid, WorkloadKey};
+use protocol::ids::{BindingName, DataName, DefinitionName, LogIndex, Namespace, PoolName, Uid, WorkloadKey};
 
 use super::cancel::AfterEnd;
 use super::context::CommandContext;
@@ -29,6 +29,12 @@ pub enum DeletionTarget {
     /// An access binding.
     #[n(4, level = 4)]
     Binding(BindingName),
+    /// The definition of a kind.
+    #[n(5, level = 7)]
+    Kind(DefinitionName),
+    /// A training runtime.
+    #[n(6, level = 7)]
+    Runtime(DefinitionName),
 }
 
 impl CommandContext<'_> {
@@ -54,6 +60,8 @@ impl CommandContext<'_> {
             DeletionTarget::OwnershipRule(owner) => self.state.pools.owners().get(owner).map(|rule| rule.version),
             DeletionTarget::Binding(name) => self.state.access.bindings.get(name).map(|binding| binding.version),
             DeletionTarget::Data(name) => self.state.data.get(name).map(|data| data.version),
+            DeletionTarget::Kind(name) => self.state.definitions.kinds.get(name).map(|kind| kind.version),
+            DeletionTarget::Runtime(name) => self.state.definitions.runtimes.get(name).map(|runtime| runtime.version),
         };
         if let (Some(now), Some(expected)) = (current, version)
             && now != expected
@@ -66,6 +74,8 @@ impl CommandContext<'_> {
             DeletionTarget::OwnershipRule(owner) => self.delete_ownership_rule(owner),
             DeletionTarget::Data(name) => self.delete_data(name),
             DeletionTarget::Binding(name) => self.delete_binding(name),
+            DeletionTarget::Kind(name) => self.delete_kind(name),
+            DeletionTarget::Runtime(name) => self.delete_runtime(name),
         }
     }
 }

@@ -11,6 +11,7 @@ use protocol::workload::{PlacementSpec, RetrySpec, SpecError, WorkloadSpec};
 use record::Record;
 
 use super::context::CommandContext;
+use super::hold::check_release;
 use super::submit::check_companion;
 use super::{Outcome, Refusal};
 use crate::state::pools::PoolError;
@@ -69,7 +70,7 @@ impl EditableFields {
         }
     }
 
-    fn applied_to(&self, spec: &WorkloadSpec) -> WorkloadSpec {
+    pub(super) fn applied_to(&self, spec: &WorkloadSpec) -> WorkloadSpec {
         let Self { pool, priority, placement, retries, grace_period, time_limit, hold } = self.clone();
         WorkloadSpec { pool, priority, placement, retries, grace_period, time_limit, hold, ..spec.clone() }
     }
@@ -99,7 +100,8 @@ impl CommandContext<'_> {
             return Ok(Outcome::Set { version: self.index });
         };
         let before = before.clone();
-        let changes = fields.as_ref().map(|fields| self.checked(&before, fields)).transpose()?;
+        let spec = fields.as_ref().map(|fields| fields.applied_to(&before.spec));
+        let changes = spec.map(|spec| self.check_change(&before, &spec).map(|pool| (spec, pool))).transpose()?;
         self.change(key, |workload, _| {
             workload.metadata = Some(metadata.clone());
             if let Some((spec, pool)) = changes {
@@ -114,16 +116,17 @@ impl CommandContext<'_> {
         Ok(Outcome::Set { version: self.index })
     }
 
-    /// Returns the new specification and pool of a workload that may still run.
-    fn checked(&self, workload: &Workload, fields: &EditableFields) -> Result<(WorkloadSpec, PoolName), Refusal> {
-        let (key, spec) = (&workload.key, fields.applied_to(&workload.spec));
+    /// Checks the new specification of a workload that may still run, and returns its pool.
+    pub(super) fn check_change(&self, workload: &Workload, spec: &WorkloadSpec) -> Result<PoolName, Refusal> {
+        let key = &workload.key;
+        check_release(spec, spec.hold)?;
         let problems = spec.problems();
         if !problems.is_empty() {
             return Err(Refusal::Invalid(problems));
         }
-        check_companion(self.state, key, &spec)?;
+        check_companion(self.state, key, spec)?;
         // Ownership rules may have changed since, which moves no workload.
-        let pool = if spec.pool == workload.spec.pool { workload.pool.clone() } else { self.pool_of(key, &spec)? };
+        let pool = if spec.pool == workload.spec.pool { workload.pool.clone() } else { self.pool_of(key, spec)? };
         let tasks = workload.unfinished_tasks();
         let tasks = tasks.iter().filter_map(|task| self.state.workload(task));
         let live: Vec<&Attempt> = tasks.chain([workload]).filter_map(Workload::live_attempt).collect();
@@ -140,7 +143,7 @@ impl CommandContext<'_> {
                 return Err(invalid("spec.gracePeriod", problem));
             }
         }
-        Ok((spec, pool))
+        Ok(pool)
     }
 }
 

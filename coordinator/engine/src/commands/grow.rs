@@ -1,5 +1,5 @@
 //! Adds members to an elastic attempt, in capacity that no queued workload could use. They may be
-//! taken away again at any time (`preempt`).
+//! taken away again at any time (`preempt`). A serving workload gets those that it lacks, and keeps them.
 //!
 //! The state may have changed between proposal and commit, so everything that it shows is checked
 //! again: the attempt runs, has the size that the planner saw, and has completed its last resize.
@@ -13,7 +13,6 @@ use protocol::placement::{all_members, members, on_node};
 
 use super::context::CommandContext;
 use super::{Growth, Outcome, Refusal};
-use crate::lifecycle::Phase;
 use crate::quota::admission::{held_in_tree, over_limit};
 use crate::state::attained_service::attained_by;
 use crate::state::outstanding::resize_order;
@@ -25,10 +24,12 @@ impl CommandContext<'_> {
         let stale = |why: String| Refusal::StaleGrowth { key: growth.key.clone(), why };
         let cluster = check(self.state, growth).map_err(stale)?.cluster.clone();
         let number = self.next_number(&cluster).ok_or_else(|| stale(format!("cluster {cluster} has not joined")))?;
-        self.resize(&growth.key, number, (&growth.members, &[]), |w| TimelineEvent::Grew {
-            attempt: growth.attempt,
-            by: all_members(&growth.members),
-            size: w.elastic_size().map_or(0, |size| size.members),
+        self.resize(&growth.key, number, (&growth.members, &[]), |w| {
+            Some(TimelineEvent::Grew {
+                attempt: growth.attempt,
+                by: all_members(&growth.members),
+                size: w.resizable_members(),
+            })
         });
         Ok(Outcome::Done)
     }
@@ -40,14 +41,15 @@ impl CommandContext<'_> {
         key: &WorkloadKey,
         number: CommandNumber,
         (more, less): (&[GroupPlacement], &[GroupPlacement]),
-        timeline_event: impl FnOnce(&Workload) -> TimelineEvent,
+        timeline_event: impl FnOnce(&Workload) -> Option<TimelineEvent>,
     ) {
         self.change(key, |w, now| {
             let Some(attempt) = w.attempts.last_mut() else { return };
             w.served = w.served.saturating_add(attained_by(attempt, now));
             attempt.resize(number, more, less, now);
-            let timeline_event = timeline_event(w);
-            w.remember(timeline_event, now);
+            if let Some(event) = timeline_event(w) {
+                w.remember(event, now);
+            }
         });
         let workload = self.state.workload(key);
         let order =
@@ -66,7 +68,7 @@ pub(super) fn resizable<'w>(
 ) -> Result<&'w Attempt, String> {
     let live = workload.live_attempt().filter(|a| a.number == number);
     let live = live.ok_or_else(|| format!("attempt {number} of {} is no longer live", workload.key))?;
-    if live.stop.is_some() || workload.phase != Phase::Running {
+    if !workload.can_be_resized() {
         return Err(format!("{} is {} and can't be resized", workload.key, workload.phase));
     }
     match state.clusters.get(&live.cluster) {
@@ -108,15 +110,21 @@ fn check<'s>(state: &'s State, growth: &Growth) -> Result<&'s Attempt, String> {
 
 fn check_group(workload: &Workload, live: &Attempt, group: &GroupPlacement, is_repeated: bool) -> Result<(), String> {
     let name = &group.group;
-    let Some(ElasticGroup { placement: existing, growth: spare, .. }) =
-        workload.elastic_groups(live).find(|elastic| elastic.placement.group == *name)
-    else {
-        return Err(format!("group {name} is not elastic"));
+    let elastic = workload.elastic_groups(live).find(|elastic| elastic.placement.group == *name);
+    let (is_alike, spare) = match (elastic, workload.lacking_members().into_iter().find(|need| need.name == *name)) {
+        (Some(ElasticGroup { placement, growth, .. }), _) => {
+            ((&group.each, &group.sku) == (&placement.each, &placement.sku), growth)
+        }
+        (None, Some(need)) => {
+            let has_model = group.sku.as_ref().map_or(need.each.gpu_milli == 0, |sku| need.accepts(sku));
+            (group.each == need.each && has_model, need.count)
+        }
+        (None, None) => return Err(format!("group {name} is not elastic")),
     };
     if is_repeated {
         return Err(format!("group {name} is listed twice"));
     }
-    if (&group.each, &group.sku) != (&existing.each, &existing.sku) {
+    if !is_alike {
         return Err(format!(
             "the new members of group {name} differ from its existing ones in their resources or GPU model"
         ));

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use protocol::control::StopCause;
 use protocol::ids::{Uid, WorkloadKey};
+use protocol::workload::WorkloadSpec;
 
 use super::context::CommandContext;
 use super::edit::invalid;
@@ -24,6 +25,7 @@ impl CommandContext<'_> {
         if before.cancel_requested || before.exceeded_limit().is_some() {
             return Err(invalid("spec.hold", "it can't be changed, because the workload is ending for good"));
         }
+        check_release(&before.spec, hold)?;
         if before.spec.hold == hold {
             // After a restore, a held workload may have an attempt that began after the backup.
             let version = if self.stop_if_held(key) { self.index } else { before.version };
@@ -63,5 +65,13 @@ impl CommandContext<'_> {
         }
         let event = TimelineEvent::Held { by: self.user().unwrap_or_default() };
         self.request_end(key, StopCause::Held, LifecycleEvent::Hold, event)
+    }
+}
+
+/// Keeps a workload on hold that has no pods to run.
+pub(super) fn check_release(spec: &WorkloadSpec, hold: bool) -> Result<(), Refusal> {
+    match !hold && spec.is_scaled_to_zero() {
+        true => Err(invalid("spec.hold", "its manifest asks for 0 pods: scale it up instead")),
+        false => Ok(()),
     }
 }

@@ -17,9 +17,10 @@ use protocol::control::{AttemptReport, ClusterInfo};
 use protocol::data::DataSpec;
 use protocol::identity::Identity;
 use protocol::ids::{
-    AttemptId, BindingName, ClusterName, CommandNumber, DataName, Incarnation, LogIndex, Namespace, NodeName, PoolName,
-    ReplicaId, Term, Uid, UnixMs, WorkloadKey,
+    AttemptId, BindingName, ClusterName, CommandNumber, DataName, DefinitionName, Incarnation, LogIndex, Namespace,
+    NodeName, PoolName, ReplicaId, Term, Uid, UnixMs, WorkloadKey,
 };
+use protocol::kinds::{KindSpec, RuntimeSpec};
 use protocol::pool::{OwnershipSpec, PoolSpec};
 use protocol::workload::{IndexSet, WorkloadSpec};
 use serde::{Deserialize, Serialize};
@@ -40,6 +41,7 @@ mod context;
 mod cordon;
 mod cordon_node;
 mod decisions;
+mod define;
 mod delete_data;
 mod delete_exactly;
 mod delete_ownership_rule;
@@ -71,6 +73,7 @@ mod report;
 mod rerun;
 mod reschedule;
 mod resume;
+mod revise;
 mod revoke;
 mod runs;
 mod set_data;
@@ -98,6 +101,7 @@ pub use forget::MAX_REASON;
 pub use preempt::PlannedEntitlements;
 pub use refusal::Refusal;
 pub use reschedule::Reschedule;
+pub use revise::Revise;
 pub use submit_list::Submission;
 pub use tick::Tick;
 
@@ -446,6 +450,29 @@ pub enum Command {
     /// Replaces the specification of a schedule.
     #[n(91, level = 7)]
     Reschedule(Box<Reschedule>),
+    /// Changes the manifest of a serving workload.
+    #[n(92, level = 7)]
+    Revise(Box<Revise>),
+    /// Creates or changes the definition of a kind, which has been checked.
+    #[n(93, level = 7)]
+    SetKind {
+        /// Its name.
+        name: DefinitionName,
+        /// The definition.
+        spec: Arc<KindSpec>,
+        /// The expected state of the object.
+        expect: Expect,
+    },
+    /// Creates or changes a training runtime.
+    #[n(94, level = 7)]
+    SetRuntime {
+        /// Its name.
+        name: DefinitionName,
+        /// Its specification.
+        spec: Arc<RuntimeSpec>,
+        /// The expected state of the object.
+        expect: Expect,
+    },
     /// Cordons, drains or reopens a node.
     #[n(60, level = 7)]
     CordonNode {

@@ -51,13 +51,15 @@ impl CommandContext<'_> {
         for (shrink, reason) in preemption.shrinks.iter().zip(shrink_reasons) {
             let Some(number) = self.stop_number(&shrink.key) else { continue };
             let (attempt, by, pool) = (shrink.attempt, Box::new(preemption.by.clone()), pool.clone());
-            self.resize(&shrink.key, number, (&[], &shrink.members), |w| TimelineEvent::Shrunk {
-                attempt,
-                members: all_members(&shrink.members),
-                size: w.elastic_size().map_or(0, |size| size.members),
-                by,
-                pool,
-                reason: Box::new(reason),
+            self.resize(&shrink.key, number, (&[], &shrink.members), |w| {
+                Some(TimelineEvent::Shrunk {
+                    attempt,
+                    members: all_members(&shrink.members),
+                    size: w.resizable_members(),
+                    by,
+                    pool,
+                    reason: Box::new(reason),
+                })
             });
         }
         for (victim, reason) in stops {

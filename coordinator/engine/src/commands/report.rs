@@ -110,10 +110,14 @@ impl CommandContext<'_> {
             incident = NodeIncident::of(&report.state).map(|(incident, _)| Box::new(incident));
             self.judge_nodes(key, &report.state);
         }
+        let object = report.object.as_deref().filter(|_| level >= Level(7));
         let change = |w: &mut Workload, now| {
             let Some(attempt) = w.attempts.last_mut() else { return };
             attempt.revision = report.revision;
             attempt.note_progress(report.progress.as_deref().filter(|_| level >= Level(7)));
+            if let Some(object) = object {
+                attempt.object = Some(Arc::new(object.clone()));
+            }
             let known = attempt.reported.as_ref() == Some(&report.state);
             // A live attempt is always the newest one.
             w.in_doubt &= other_incarnation || report.state.is_final();
@@ -140,7 +144,7 @@ impl CommandContext<'_> {
                     return;
                 }
             }
-            if known && (has_landed || report.progress.is_some()) && w.phase != Phase::Unknown {
+            if known && (has_landed || report.progress.is_some() || object.is_some()) && w.phase != Phase::Unknown {
                 return;
             }
             let what = TimelineEvent::Reported { attempt: report.attempt.number, state: report.state.clone() };
@@ -149,9 +153,12 @@ impl CommandContext<'_> {
                 _ => w.remember(what, now),
             }
         };
-        match report.state.is_final() || report.resized.is_some() {
+        match report.state.is_final() || report.resized.is_some() || object.is_some() {
             true => self.change(key, change),
             false => self.change_progress(key, change),
+        }
+        if let Some(object) = object.filter(|_| !other_incarnation) {
+            self.take_back_spare(key, object);
         }
         report.revision
     }
@@ -213,7 +220,7 @@ fn apply_resize_report(workload: &mut Workload, resized: &Resized, now: UnixMs) 
     let missing = attempt.apply_size_report(resized, &workload.spec, now);
     let attempt = attempt.number;
     if !missing.is_empty() {
-        let (members, size) = (all_members(&missing), workload.elastic_size().map_or(0, |size| size.members));
+        let (members, size) = (all_members(&missing), workload.resizable_members());
         workload.remember(TimelineEvent::Missing { attempt, members, size }, now);
     }
 }

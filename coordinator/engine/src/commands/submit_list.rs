@@ -62,6 +62,11 @@ impl Command {
                 let after = stored_size(&change.spec) + change.metadata.bytes();
                 vec![(&change.key.namespace, after.saturating_sub(before))]
             }
+            Command::Revise(change) => {
+                let before = state.workload(&change.key).map_or(0, Workload::stored_bytes);
+                let spec = WorkloadSpec { manifest: Some(change.manifest.clone()), ..WorkloadSpec::default() };
+                vec![(&change.key.namespace, (stored_size(&spec) + change.metadata.bytes()).saturating_sub(before))]
+            }
             _ => vec![],
         }
     }

@@ -240,7 +240,7 @@ pub(crate) fn placements(
     gang.iter().zip(assignments).map(|(need, assignment)| placement(target, need, assignment)).collect()
 }
 
-fn placement(target: &TargetCluster<'_>, need: &GroupNeed, assignment: &GroupAssignment) -> GroupPlacement {
+pub(crate) fn placement(target: &TargetCluster<'_>, need: &GroupNeed, assignment: &GroupAssignment) -> GroupPlacement {
     let share = |(row, members): (&u32, &u64)| {
         let node = target.node(*row)?.name.clone();
         Some(NodeShare { node, members: u32::try_from(*members).ok()? })

@@ -52,6 +52,10 @@ pub(crate) fn unmet_requirement(
     if !spec.secrets.is_empty() && !info.secrets {
         return Some(Obstacle::NoSecrets);
     }
+    if let Some(kind) = spec.defined_kind().filter(|kind| !info.kinds.contains(&kind.resource())) {
+        let wanted = format!("{} ({})", kind.kind, kind.api_version);
+        return Some(Obstacle::NoKind { wanted, operator: kind.operator.clone() });
+    }
     if spec.manifest.is_some() && !info.manifests.contains(&framework) {
         return Some(Obstacle::NoManifests { framework });
     }
@@ -131,6 +135,7 @@ pub(crate) fn is_permanent(obstacle: &Obstacle) -> bool {
             | Obstacle::NoSecrets
             | Obstacle::ClaimElsewhere { .. }
             | Obstacle::NoFeature { .. }
+            | Obstacle::NoKind { .. }
             | Obstacle::NoManifests { .. }
             | Obstacle::NoSku { .. }
             | Obstacle::OtherSharing { .. }

@@ -162,6 +162,9 @@ fn cure(candidate: &Candidate, now: UnixMs) -> Option<String> {
                 "{cluster} is a Kubernetes cluster that has the kind {kind}, or the workload uses {written} instead"
             )
         }
+        Obstacle::NoKind { wanted, operator } => {
+            format!("{cluster} has {operator}, and its agent may create {wanted} (`tidewater kinds` shows who does)")
+        }
         Obstacle::NoFeature { feature } => format!("{feature} is removed, or {cluster} is {}", feature.supported_by()),
         Obstacle::ClaimElsewhere { cluster } => {
             format!("spec.placement.clusters is changed to avoid {cluster}: it then starts without the files there")

@@ -63,6 +63,7 @@ pub fn explain_workload(
             restarted(workload),
             workload.explain_refusals(now),
             size(workload, now),
+            super::serving::describe_serving(workload),
             backfilled(state, workload),
             blocks_drain(state, workload),
         ]
@@ -79,9 +80,10 @@ pub fn explain_workload(
                     reruns(state, workload).chain(cures(waiting, now)).chain(consolidation(memory, workload, now));
                 cures.chain(resume(workload)).collect()
             }
+            None if is_held && workload.spec.is_scaled_to_zero() => vec!["it is scaled up: it asks for 0 pods".into()],
             None if is_held => vec![release(state.parent_of(&workload.key).unwrap_or(workload))],
             None if is_abandoned(state, workload) => vec![forget(workload)],
-            None => vec![],
+            None => super::serving::cures(state, workload),
         },
         decision: workload.attempts.last().filter(|_| waiting.is_none() && !is_held).map(|a| (*a.decision).clone()),
         waiting,

@@ -12,6 +12,7 @@ mod idle;
 mod overview;
 mod pools;
 mod schedules;
+mod serving;
 mod stops;
 mod tasks;
 mod warnings;
@@ -35,6 +36,7 @@ pub use gangs::{GangAnswer, GangQuestion, gangs};
 pub use overview::{Allocation, Overview, overview};
 pub use pools::{PoolSummary, pools};
 pub use schedules::describe_schedule;
+pub use serving::describe_serving;
 pub use warnings::{quick_warnings, warnings};
 
 /// How many waiting workloads a plan explains; [`explain`] explains any.

@@ -200,7 +200,7 @@ mod tests {
                 let name = ClusterName::new("c").unwrap();
                 let region = Region::new("r").unwrap();
                 let info = ClusterInfo { name: name.clone(), region, frameworks: vec![Framework::Batch], fences, secrets: true, manifests: vec![],
-    prices: vec![], separates_jobs: false, features: Default::default() };
+    prices: vec![], separates_jobs: false, features: Default::default(), kinds: Default::default(),};
                 let join = Command::Join {
                     info, incarnation: Incarnation(1), last_command: CommandNumber(0), attempts: vec![],
                 };

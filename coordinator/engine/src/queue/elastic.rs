@@ -11,33 +11,34 @@
 use std::collections::BTreeSet;
 
 use protocol::capacity::NodeState;
-use protocol::control::{GroupPlacement, NodeShare};
-use protocol::ids::{NodeName, Zone};
+use protocol::control::GroupPlacement;
+use protocol::ids::{NodeName, Term, Zone};
 use protocol::placement::{add, all_members, members, on_node};
+use protocol::pool::Amounts;
 use protocol::workload::{GroupNeed, Preemptible, Spread};
 
 use super::SchedulingPass;
 use super::fleet_usage::is_usable;
 use super::reservations::ReservationAccess;
 use crate::commands::Growth;
-use crate::lifecycle::Phase;
 use crate::placement::architecture::keep_architecture;
 use crate::placement::clusters::{ModelOrder, TargetCluster};
-use crate::placement::evaluation::{Constraints, allocate, best_placement};
+use crate::placement::evaluation::{Constraints, allocate, best_placement, placement};
 use crate::placement::free_capacity::{AVOIDED, ReservationId};
 use crate::placement::gpu_taints::keep_off_gpu_nodes;
 use crate::placement::price::cost_per_hour;
 use crate::placement::requirements::Requirements;
 use crate::placement::zones::requests_efa;
 use crate::quota::admission::AdmissionRequest;
-use crate::state::usage::needs;
+use crate::quota::ledger::Ledger;
+use crate::state::usage::{holds, needs};
 use crate::state::{Attempt, QueueKey, Workload};
 
-/// The most members that are added in one plan.
-const MAX_ADDED: u32 = 256;
+/// The most members that are added in one round.
+pub(super) const MAX_ADDED: u32 = 256;
 
 /// An attempt that may grow.
-struct GrowingAttempt<'a> {
+pub(super) struct GrowingAttempt<'a> {
     workload: &'a Workload,
     attempt: &'a Attempt,
     /// Its members, with those that it gets.
@@ -45,21 +46,42 @@ struct GrowingAttempt<'a> {
     added: Vec<GroupPlacement>,
 }
 
+impl<'a> GrowingAttempt<'a> {
+    pub(super) fn of(workload: &'a Workload, attempt: &'a Attempt) -> Self {
+        Self { workload, attempt, members: attempt.placement.clone(), added: vec![] }
+    }
+
+    pub(super) fn add(&mut self, member: &GroupPlacement) {
+        add(&mut self.members, std::slice::from_ref(member));
+        add(&mut self.added, std::slice::from_ref(member));
+    }
+
+    /// Returns `None` if it got no member.
+    pub(super) fn into_growth(self, term: Term) -> Option<Growth> {
+        (all_members(&self.added) > 0).then(|| Growth {
+            term,
+            key: self.workload.key.clone(),
+            uid: self.workload.uid,
+            attempt: self.attempt.number,
+            sized_by: self.attempt.sized_by(),
+            members: self.added,
+        })
+    }
+}
+
 impl<'a> SchedulingPass<'a> {
-    /// Returns which attempts get members. None do while the queues have more to place, or workloads are preempted.
+    /// Returns which attempts get members. None borrow any while the queues have more to place, or workloads are preempted.
     pub(crate) fn grow(&mut self) -> Vec<Growth> {
-        if self.is_cut_short() || !self.preemptions.is_empty() {
-            return vec![];
+        if !self.is_cut_short() && self.preemptions.is_empty() {
+            self.grow_serving(true);
+            self.grow_elastic();
         }
+        std::mem::take(&mut self.growths)
+    }
+
+    fn grow_elastic(&mut self) {
         let elastic = self.context.state.elastic().filter(|(w, a)| self.may_grow(w, a));
-        let mut growing: Vec<GrowingAttempt<'a>> = elastic
-            .map(|(workload, attempt)| GrowingAttempt {
-                workload,
-                attempt,
-                members: attempt.placement.clone(),
-                added: vec![],
-            })
-            .collect();
+        let mut growing: Vec<GrowingAttempt<'a>> = elastic.map(|(w, a)| GrowingAttempt::of(w, a)).collect();
         growing.sort_by_key(|growing| QueueKey::of(growing.workload));
         let mut open: Vec<usize> = (0..growing.len()).collect();
         let mut left = MAX_ADDED;
@@ -68,99 +90,104 @@ impl<'a> SchedulingPass<'a> {
                 let member = if left > 0 { self.add_member(&growing[index]) } else { None };
                 let Some(member) = member else { return false };
                 left -= 1;
-                add(&mut growing[index].members, std::slice::from_ref(&member));
-                add(&mut growing[index].added, std::slice::from_ref(&member));
+                growing[index].add(&member);
                 true
             });
         }
-        let grown = growing.into_iter().filter(|growing| all_members(&growing.added) > 0);
-        let growth = |growing: GrowingAttempt<'a>| Growth {
-            term: self.context.state.term,
-            key: growing.workload.key.clone(),
-            uid: growing.workload.uid,
-            attempt: growing.attempt.number,
-            sized_by: growing.attempt.sized_by(),
-            members: growing.added,
-        };
-        grown.map(growth).collect()
+        let term = self.context.state.term;
+        self.growths.extend(growing.into_iter().filter_map(|growing| growing.into_growth(term)));
     }
 
     /// Returns whether an attempt runs, has kept its size for a while, and is in a cluster where
     /// nobody waits for capacity.
     fn may_grow(&self, workload: &Workload, attempt: &Attempt) -> bool {
         let now = self.context.now;
-        let Some(target) = self.placer.targets.get(&attempt.cluster) else { return false };
         let is_steady =
             attempt.sized_at().is_some_and(|since| since.0.saturating_add(self.memory.reclaim_after_ms) <= now.0);
-        let is_settled = attempt.resize.as_ref().is_none_or(|resize| resize.settled);
-        workload.phase == Phase::Running
-            && attempt.stop.is_none()
-            && is_settled
-            && is_steady
+        is_steady && self.can_resize(workload, attempt) && !self.is_contended(attempt)
+    }
+
+    /// Returns whether an attempt has completed its last resize, and its cluster can take members.
+    pub(super) fn can_resize(&self, workload: &Workload, attempt: &Attempt) -> bool {
+        let Some(target) = self.placer.targets.get(&attempt.cluster) else { return false };
+        workload.can_be_resized()
+            && attempt.resize.as_ref().is_none_or(|resize| resize.settled)
             && is_usable(target)
             && target.is_fresh()
             && target.cluster.incarnation == attempt.incarnation
-            && self.placer.targets.index_of(&attempt.cluster).is_some_and(|cluster| !self.contended.contains(&cluster))
-            && !workload.avoids(now).clusters.contains_key(&attempt.cluster)
+            && !workload.avoids(self.context.now).clusters.contains_key(&attempt.cluster)
     }
 
-    /// Adds one member to an attempt if its pool has quota and its cluster has capacity for it.
-    fn add_member(&mut self, growing: &GrowingAttempt<'a>) -> Option<GroupPlacement> {
-        let GrowingAttempt { workload, attempt, members: all, .. } = growing;
+    /// Returns whether a gang waits for capacity in an attempt's cluster.
+    pub(super) fn is_contended(&self, attempt: &Attempt) -> bool {
+        self.placer.targets.index_of(&attempt.cluster).is_none_or(|cluster| self.contended.contains(&cluster))
+    }
 
-        let elastic: Vec<_> = workload.spec.elastic().collect();
+    /// Adds one member to the first elastic group of an attempt that can get one.
+    fn add_member(&mut self, growing: &GrowingAttempt<'a>) -> Option<GroupPlacement> {
+        let spec = &growing.workload.spec;
         let is_below_maximum = |group: &&GroupPlacement| {
-            let most = elastic.iter().find(|(name, ..)| **name == group.group).map_or(0, |(_, _, most)| *most);
-            members(group) < most
+            spec.elastic().any(|(name, _, most)| *name == group.group && members(group) < most)
         };
         let admission = AdmissionRequest { preemptible: Preemptible::Yes, position: None, end: None, borrows: true };
-        for group in all.iter().filter(is_below_maximum) {
-            let mut need = GroupNeed {
+        growing.members.iter().filter(is_below_maximum).find_map(|group| {
+            let need = GroupNeed {
                 name: group.group.clone(),
                 count: 1,
                 each: group.each,
                 skus: group.sku.iter().cloned().collect(),
                 spread: Spread::None,
-                zones: workload.spec.placement.zones.clone(),
-                constraints: workload.spec.constraints_of(&group.group),
+                zones: spec.placement.zones.clone(),
+                constraints: spec.constraints_of(&group.group),
             };
-            let more = needs(std::slice::from_ref(&need));
-            if self.ledger.shortfall(&workload.pool, &more, admission).is_some() || self.ledger.awaits_end_report(&more)
-            {
-                continue;
-            }
-            let mut avoids = workload.avoids(self.context.now);
-            self.quarantines.add_to(&mut avoids, workload);
-            let Some(target) = self.placer.targets.get_mut(&attempt.cluster) else { continue };
-            let lacks_object = target.unusable_object(workload, std::slice::from_ref(&need)).is_some();
-            if lacks_object
-                || !can_pay(target, workload, all, group)
-                || !stay_with_gang(target, &mut need, workload, all)
-            {
-                continue;
-            }
-            keep_off_gpu_nodes(target, workload, std::slice::from_mut(&mut need));
-            let gang = std::slice::from_ref(&need);
-            let is_apart = workload.spec.placement.spread == Spread::Nodes;
-            let avoided = avoids.nodes.get(&attempt.cluster);
-            let closed = close_nodes(target, |name| {
-                avoided.is_some_and(|nodes| nodes.contains_key(name))
-                    || (is_apart && on_node(all, &need.name, name) > 0)
-            });
-            let shapes = target.shapes(gang, ModelOrder::InOrder, Some(workload));
-            let requirements = Requirements::without_data(&workload.spec);
-            let access = ReservationAccess::NONE;
-            let constraints = Constraints { requirements: &requirements, allowed: &access, order: ModelOrder::InOrder };
-            let found = best_placement(target, &target.scorer(&self.placer.waste_model), gang, &shapes, &constraints);
-            closed.into_iter().for_each(|(row, reserved)| target.free_capacity.reserve_for(row, reserved));
-            let Some(found) = found else { continue };
-            allocate(target, Some(workload), gang, &found.assignments);
-            self.ledger.allocate(&workload.pool, &more, Preemptible::Yes);
-            let nodes = found.assignments.first()?.nodes.keys().filter_map(|row| target.node(*row));
-            let nodes = nodes.map(|node| NodeShare { node: node.name.clone(), members: 1 }).collect();
-            return Some(GroupPlacement { nodes, ..group.clone() });
+            self.place_member(growing, need, admission)
+        })
+    }
+
+    /// Places one more member of an attempt if its pool has quota and its cluster has capacity for it.
+    pub(super) fn place_member(
+        &mut self,
+        growing: &GrowingAttempt<'_>,
+        mut need: GroupNeed,
+        admission: AdmissionRequest,
+    ) -> Option<GroupPlacement> {
+        let GrowingAttempt { workload, attempt, members: all, .. } = growing;
+        let has_quota = |ledger: &Ledger<'_>, more: &Amounts| {
+            ledger.shortfall(&workload.pool, more, admission).is_none() && !ledger.awaits_end_report(more)
+        };
+        if !has_quota(&self.ledger, &needs(std::slice::from_ref(&need))) {
+            return None;
         }
-        None
+        let mut avoids = workload.avoids(self.context.now);
+        self.quarantines.add_to(&mut avoids, workload);
+        let target = self.placer.targets.get_mut(&attempt.cluster)?;
+        let lacks_object = target.unusable_object(workload, std::slice::from_ref(&need)).is_some();
+        if lacks_object || !stay_with_gang(target, &mut need, workload, all) {
+            return None;
+        }
+        keep_off_gpu_nodes(target, workload, std::slice::from_mut(&mut need));
+        let gang = std::slice::from_ref(&need);
+        let is_apart = workload.spec.placement.spread == Spread::Nodes;
+        let avoided = avoids.nodes.get(&attempt.cluster);
+        let closed = close_nodes(target, |name| {
+            avoided.is_some_and(|nodes| nodes.contains_key(name)) || (is_apart && on_node(all, &need.name, name) > 0)
+        });
+        let shapes = target.shapes(gang, ModelOrder::InOrder, Some(workload));
+        let requirements = Requirements::without_data(&workload.spec);
+        let access = ReservationAccess::NONE;
+        let constraints = Constraints { requirements: &requirements, allowed: &access, order: ModelOrder::InOrder };
+        let found = best_placement(target, &target.scorer(&self.placer.waste_model), gang, &shapes, &constraints);
+        closed.into_iter().for_each(|(row, reserved)| target.free_capacity.reserve_for(row, reserved));
+        let found = found?;
+        let member = placement(target, &need, found.assignments.first()?);
+        // The model of a new group is known only now.
+        let more = holds([&member]);
+        if !can_pay(target, workload, all, &member) || !has_quota(&self.ledger, &more) {
+            return None;
+        }
+        allocate(target, Some(workload), gang, &found.assignments);
+        self.ledger.allocate(&workload.pool, &more, admission.preemptible);
+        Some(member)
     }
 }
 

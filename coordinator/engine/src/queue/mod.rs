@@ -1,7 +1,8 @@
 //! Scheduling of queued workloads. A plan makes one pass over the queues. The caller turns its decisions into
 //! commands, which are checked again when they are applied.
 //!
-//! 1. **Claims** (`claims`): gangs for which capacity was freed start there. Nobody else gets any of it.
+//! 1. **Claims** (`claims`): gangs for which capacity was freed start there. Nobody else gets any of it. Then `serving`
+//!    workloads get the members that they lack, within their pools' entitlements.
 //! 2. **Entitled work** (`turns`), in the `order` of pools and queues. A gang within its pool's entitlement gets the
 //!    best cluster (`candidates`). If none has room, it gets a claim where attempts are ending or can be preempted
 //!    (`preemption`). Failing that, the first such gang of each pool gets nodes reserved (`reservations`).
@@ -47,6 +48,7 @@ mod reservations;
 mod reserve;
 mod review;
 pub(crate) mod room;
+mod serving;
 mod survey;
 mod turns;
 mod users;
@@ -60,7 +62,7 @@ use protocol::ids::{ClusterName, Uid, UnixMs};
 use protocol::sku::Sku;
 
 use crate::capacity::Capacity;
-use crate::commands::{Binding, Preemption};
+use crate::commands::{Binding, Growth, Preemption};
 use crate::placement::placer::Placer;
 use crate::placement::plan_cache::PlanCache;
 use crate::quarantine::TenantQuarantines;
@@ -123,6 +125,7 @@ pub(crate) struct SchedulingPass<'a> {
     placed_of_window: BTreeMap<Uid, u32>,
     bindings: Vec<Binding>,
     preemptions: Vec<Preemption>,
+    growths: Vec<Growth>,
 }
 
 /// The state on which a plan is based, and the time at which it is made.
@@ -186,6 +189,7 @@ impl<'a> SchedulingPass<'a> {
             placed_of_window: BTreeMap::new(),
             bindings: vec![],
             preemptions: vec![],
+            growths: vec![],
         }
     }
 
@@ -194,6 +198,7 @@ impl<'a> SchedulingPass<'a> {
     pub(crate) fn run(&mut self, max_bindings: usize) {
         self.max_bindings = max_bindings;
         self.restore_claims();
+        self.grow_serving(false);
         self.serve_entitled();
         self.lend_idle_capacity();
         if !self.is_cut_short() {

@@ -331,7 +331,9 @@ impl<'a> SchedulingPass<'a> {
     }
 
     fn mark_contended(&mut self, Queued { class, position, .. }: Queued<'a>) {
-        if !self.context.state.indices.elastic.is_empty() && self.contended.len() < self.placer.targets.len() {
+        let indices = &self.context.state.indices;
+        let may_grow = !indices.elastic.is_empty() || !indices.short_of_members.is_empty();
+        if may_grow && self.contended.len() < self.placer.targets.len() {
             let room = self.rooms.of((class, position), &mut self.placer.targets, View::Healthy, 0);
             self.contended.extend(room.clusters(class));
         }

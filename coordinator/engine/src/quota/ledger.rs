@@ -49,6 +49,9 @@ pub(crate) fn demands(state: &State, held: &PoolAmounts, now: UnixMs) -> PoolAmo
     for workload in backing_off(state, now) {
         demands.entry(workload.pool.clone()).or_default().take_all(&needs(&workload.spec.gang()));
     }
+    for (workload, _) in state.short_of_members() {
+        demands.entry(workload.pool.clone()).or_default().add_all(&needs(&workload.lacking_members()));
+    }
     for (pool, held) in held {
         demands.entry(pool.clone()).or_default().add_all(held);
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use protocol::control::{AttemptState, GroupPlacement, StopCause};
 use protocol::ids::{AttemptNumber, ClusterName, CommandNumber, Incarnation, Uid, UnixMs};
 use protocol::incident::{IncidentKind, NodeIncident};
+use protocol::object_report::ObjectReport;
 use protocol::progress::JobProgress;
 use protocol::resources::Span;
 use record::Record;
@@ -90,6 +91,10 @@ pub struct Attempt {
     #[serde(skip)]
     #[n(95, default, level = 7)]
     pub notice: Option<Arc<String>>,
+    /// The last reported state of its object, if a definition describes the kind.
+    #[serde(skip)]
+    #[n(96, default, level = 7)]
+    pub object: Option<Arc<ObjectReport>>,
 }
 
 impl Attempt {
@@ -119,6 +124,7 @@ impl Attempt {
             running_at: None,
             ended_at: None,
             notice: None,
+            object: None,
             lacked_object: false,
             max_grace_period: None,
             stopping: None,

@@ -95,7 +95,9 @@ impl Attempt {
             return Err(MemberRemovalError::NotMembers);
         }
         let is_too_small = |(before, after): &(&GroupPlacement, &GroupPlacement)| {
-            members(after) < members(before) && min_members(spec, &after.group).is_none_or(|min| members(after) < min)
+            members(after) < members(before)
+                && !spec.is_serving()
+                && min_members(spec, &after.group).is_none_or(|min| members(after) < min)
         };
         let below = self.placement.iter().zip(&remaining).find(is_too_small).map(|(_, after)| after.group.clone());
         below.map_or(Ok(remaining), |group| Err(MemberRemovalError::BelowMinimum(group)))
@@ -259,8 +261,11 @@ impl Attempt {
 }
 
 impl Workload {
-    /// Returns the minimum number of members of a group.
+    /// Returns the number of a group's members that can be preempted only with the whole attempt.
     pub fn min_members(&self, group: &GroupName) -> u32 {
+        if self.spec.is_serving() {
+            return u32::MAX;
+        }
         let fixed_size = || self.spec.gang().iter().find(|need| need.name == *group).map_or(0, |need| need.count);
         min_members(&self.spec, group).unwrap_or_else(fixed_size)
     }

@@ -91,6 +91,8 @@ pub(crate) struct Indices {
     pub(crate) live_indices: LiveIndices,
     /// Elastic workloads with a live attempt.
     pub(crate) elastic: OrdSet<WorkloadKey>,
+    /// Serving workloads whose live attempt lacks members.
+    pub(crate) short_of_members: OrdSet<WorkloadKey>,
     /// Workloads whose live attempt was backfilled on reserved capacity, by the workload for which
     /// that is reserved.
     pub(crate) backfilled_for: OrdMap<Uid, OrdSet<WorkloadKey>>,
@@ -227,6 +229,9 @@ impl Indices {
             if workload.spec.elastic().next().is_some() {
                 self.elastic.insert(workload.key.clone());
             }
+            if !workload.lacking_members().is_empty() {
+                self.short_of_members.insert(workload.key.clone());
+            }
             for holder in &attempt.decision.bypassed {
                 self.backfilled_for.entry(holder.uid).or_default().insert(workload.key.clone());
             }
@@ -288,6 +293,7 @@ impl Indices {
             }
         }
         self.elastic.remove(&workload.key);
+        self.short_of_members.remove(&workload.key);
         for holder in &attempt.decision.bypassed {
             if let Some(all) = self.backfilled_for.get_mut(&holder.uid) {
                 all.remove(&workload.key);

@@ -35,6 +35,7 @@ mod refusals;
 mod restored;
 mod returned;
 mod runs;
+mod serving;
 mod stopping;
 mod suspects;
 mod tasks;
@@ -163,6 +164,9 @@ pub struct State {
     /// How long the records of ended workloads are kept; `None` for ever.
     #[n(26, default, level = 7)]
     pub retention: Option<protocol::resources::Span>,
+    /// The kinds and training runtimes that administrators have added.
+    #[n(27, default, level = 7)]
+    pub definitions: Arc<crate::definitions::Definitions>,
     /// Indices of `workloads`, derived from it.
     #[n(skip)]
     pub(crate) indices: Indices,

@@ -3,7 +3,7 @@
 
 use protocol::control::{LaunchOrder, Order, ResizeOrder, StopOrder};
 use protocol::ids::{ClusterName, CommandNumber};
-use protocol::workload::WorkloadSpec;
+use protocol::workload::{NativeManifest, WorkloadSpec};
 
 use super::{Attempt, Contents, State, Workload};
 
@@ -67,8 +67,19 @@ pub(crate) fn resize_order(workload: &Workload, attempt: &Attempt) -> Option<(Co
         attempt: workload.attempt_id(attempt.number),
         placement: attempt.placement.clone(),
         grace_ms: workload.grace_period_of(attempt, attempt.leaving()).0,
+        manifest: revised_manifest(workload, attempt),
     };
     Some((resize.number, Order::Resize(Box::new(order))))
+}
+
+/// Returns a manifest that was changed, with the grace periods that the attempt's pool allows.
+fn revised_manifest(workload: &Workload, attempt: &Attempt) -> Option<NativeManifest> {
+    workload.spec.manifest.as_ref().filter(|manifest| manifest.revision() > 0)?;
+    let mut spec = (*workload.spec).clone();
+    if let Some(max) = attempt.max_grace_period {
+        spec.limit_grace_period(max);
+    }
+    spec.manifest
 }
 
 /// Returns the same order under its own number, and under the numbers of earlier orders that added

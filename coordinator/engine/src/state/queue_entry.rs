@@ -62,6 +62,8 @@ pub(crate) struct Family {
     /// `None` if the specification names none or several: it can run nowhere.
     pub(crate) framework: Option<Framework>,
     cluster: ClusterRequirements,
+    /// The kind that its cluster must serve.
+    kind: Option<String>,
     regions: Vec<Region>,
     /// The clusters that it requires, and those that it avoids.
     clusters: [Vec<ClusterName>; 2],
@@ -137,6 +139,7 @@ impl Family {
                 manifests: spec.manifest.is_some(),
                 features: spec.features(),
             },
+            kind: spec.defined_kind().map(|kind| kind.resource()),
             regions: spec.placement.regions.require.clone(),
             clusters: [spec.placement.clusters.require.clone(), spec.placement.clusters.avoid.clone()],
             companion: spec.placement.same_cluster_as.clone().map(|name| (workload.key.namespace.clone(), name)),

@@ -252,6 +252,24 @@ pub enum TimelineEvent {
         /// The user; empty if unknown.
         by: String,
     },
+    /// The manifest of a serving workload was changed.
+    #[n(94, level = 7)]
+    Revised {
+        /// The number of changes so far.
+        revision: u32,
+        /// The user; empty if unknown.
+        by: String,
+    },
+    /// A serving workload returned members that it no longer needs.
+    #[n(95, level = 7)]
+    GaveBack {
+        /// The attempt.
+        attempt: AttemptNumber,
+        /// How many members it returned.
+        members: u32,
+        /// How many it has left.
+        size: u32,
+    },
     /// The last run of a cancelled schedule has ended.
     #[n(93, level = 7)]
     ScheduleEnded,

@@ -91,6 +91,11 @@ impl fmt::Display for TimelineEvent {
             TimelineEvent::TickSkipped { tick, reason } => write!(f, "skipped the run for {}{reason}", tick.date()),
             TimelineEvent::Rescheduled { by } if by.is_empty() => f.write_str("changed for later runs"),
             TimelineEvent::Rescheduled { by } => write!(f, "changed for later runs by {by}"),
+            TimelineEvent::Revised { revision, by } if by.is_empty() => write!(f, "changed to revision {revision}"),
+            TimelineEvent::Revised { revision, by } => write!(f, "changed to revision {revision} by {by}"),
+            TimelineEvent::GaveBack { attempt, members: returned, size } => {
+                write!(f, "attempt {attempt} shrank by {returned} to {size} {}", members(*size))
+            }
             TimelineEvent::ScheduleEnded => f.write_str("the schedule and all its runs have ended"),
             TimelineEvent::Resumed => f.write_str("resumed by a user, whatever ran since the backup"),
             TimelineEvent::Forgotten { attempt, reason } => {

@@ -129,8 +129,16 @@ impl Agent {
         let Some((state, resized)) = process.advance(attempt, program, now_ms) else { return };
         process.revision += 1;
         let revision = process.revision;
-        let report =
-            AttemptReport { attempt: id, revision, state, resized, landed: vec![], at: UnixMs(now_ms), progress: None };
+        let report = AttemptReport {
+            attempt: id,
+            revision,
+            state,
+            resized,
+            landed: vec![],
+            at: UnixMs(now_ms),
+            progress: None,
+            object: None,
+        };
         self.reports.push_back((now_ms + self.lags.report_ms, report));
     }
 

@@ -51,6 +51,7 @@ pub fn info(name: &str, region: &str) -> ClusterInfo {
         prices: vec![],
         separates_jobs: false,
         features: Default::default(),
+        kinds: Default::default(),
     }
 }
 
@@ -103,7 +104,16 @@ pub fn elastic(group: GroupSpec, more: u32) -> GroupSpec {
 
 pub fn report(name: &str, attempt: u32, revision: u64, state: AttemptState) -> AttemptReport {
     let attempt = AttemptId { workload: uid(name), number: AttemptNumber(attempt) };
-    AttemptReport { attempt, revision, state, resized: None, landed: vec![], at: UnixMs(0), progress: None }
+    AttemptReport {
+        attempt,
+        revision,
+        state,
+        resized: None,
+        landed: vec![],
+        at: UnixMs(0),
+        progress: None,
+        object: None,
+    }
 }
 
 /// The capacity of a fleet. Like an agent, it excludes what attempts hold.

@@ -73,6 +73,7 @@ fn state() -> State {
         prices: vec![],
         separates_jobs: false,
         features: Default::default(),
+        kinds: Default::default(),
     };
     let each = Resources { cpu_milli: 1000, memory_mib: 1024, gpu_milli: 0 };
     let nodes = vec![NodeShare { node: NodeName::new("n").unwrap(), members: 1 }];
@@ -170,6 +171,7 @@ fn token_refusals_have_distinct_reasons() {
         landed: vec![],
         at: NOW,
         progress: None,
+        object: None,
     };
     apply(&mut state, Command::Report { cluster: eu(), report });
     assert_eq!(denial_text(&state, "eu-1", &ask(1, "vault")), format!("attempt {id} has ended"));

@@ -36,8 +36,16 @@ fn entries(three: &Three) -> usize {
 
 fn report(three: &mut Three, workload: Uid, revision: u64, state: AttemptState) {
     let attempt = AttemptId { workload, number: AttemptNumber(1) };
-    let report =
-        AttemptReport { attempt, revision, state, resized: None, landed: vec![], at: UnixMs(0), progress: None };
+    let report = AttemptReport {
+        attempt,
+        revision,
+        state,
+        resized: None,
+        landed: vec![],
+        at: UnixMs(0),
+        progress: None,
+        object: None,
+    };
     three.handle(1, Input::Agent(SessionId(1), AgentMessage::Report(report)));
 }
 

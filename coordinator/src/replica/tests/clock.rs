@@ -47,8 +47,16 @@ impl Running {
     fn report(&mut self, revision: u64, state: AttemptState) {
         let workload = self.workload();
         let attempt = AttemptId { workload: workload.uid, number: AttemptNumber(workload.attempts.len() as u32) };
-        let report =
-            AttemptReport { attempt, revision, state, resized: None, landed: vec![], at: UnixMs(0), progress: None };
+        let report = AttemptReport {
+            attempt,
+            revision,
+            state,
+            resized: None,
+            landed: vec![],
+            at: UnixMs(0),
+            progress: None,
+            object: None,
+        };
         self.three.handle(1, Input::Agent(SessionId(1), AgentMessage::Report(report)));
         self.three.settle();
     }

@@ -35,8 +35,16 @@ fn leader_reports_each_event_once() {
     let failed =
         AttemptState::Failed { class: FailureClass::User, message: "out of\nmemory".into(), exit_code: Some(1) };
     for (revision, state) in [(1, AttemptState::Running), (1, AttemptState::Running), (2, failed.clone())] {
-        let report =
-            AttemptReport { attempt, revision, state, resized: None, landed: vec![], at: UnixMs(0), progress: None };
+        let report = AttemptReport {
+            attempt,
+            revision,
+            state,
+            resized: None,
+            landed: vec![],
+            at: UnixMs(0),
+            progress: None,
+            object: None,
+        };
         three.handle(1, Input::Agent(SessionId(1), AgentMessage::Report(report)));
         three.settle();
     }
@@ -100,8 +108,16 @@ fn event_during_an_election_is_counted_once() {
     // The followers get the entry, but the leader does not hear of that.
     let attempt = AttemptId { workload: Uid(b'w'.into()), number: AttemptNumber(1) };
     let state = AttemptState::Succeeded;
-    let report =
-        AttemptReport { attempt, revision: 1, state, resized: None, landed: vec![], at: UnixMs(0), progress: None };
+    let report = AttemptReport {
+        attempt,
+        revision: 1,
+        state,
+        resized: None,
+        landed: vec![],
+        at: UnixMs(0),
+        progress: None,
+        object: None,
+    };
     three.handle(1, Input::Agent(SessionId(1), AgentMessage::Report(report)));
     three.exchange();
     three.cut_off = [1].into();

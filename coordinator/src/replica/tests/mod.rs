@@ -154,6 +154,7 @@ impl Three {
             prices: vec![],
             separates_jobs: false,
             features: Default::default(),
+            kinds: Default::default(),
         };
         let (incarnation, last_command) = (Incarnation(1), CommandNumber(0));
         self.handle(id, Input::AgentOpened(session, cluster.clone()));

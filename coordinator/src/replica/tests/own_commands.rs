@@ -34,6 +34,7 @@ fn failures(count: u128, message: usize) -> Vec<AttemptReport> {
         landed: vec![],
         at: UnixMs(u64::MAX),
         progress: None,
+        object: None,
     };
     (0..count).map(failed).collect()
 }

@@ -3,6 +3,7 @@
 //!
 //! Replicas don't repeat them when they apply the log, so they may become stricter between releases.
 
+mod defined;
 mod launcher;
 mod pod;
 mod schema;
@@ -11,6 +12,7 @@ mod template;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{ConfigMap, Service};
 use k8s_openapi::api::resource::v1::ResourceClaimTemplate;
+use protocol::kinds::{Hook, kind_of};
 use protocol::kubernetes::{is_label_key, is_label_value};
 use protocol::workload::{
     Controls, Framework, SparkSpec, SpecError, VALIDATE_ANNOTATION, WorkloadSpec, field_path, is_same_folder,
@@ -82,7 +84,9 @@ pub fn problems(spec: &WorkloadSpec) -> Vec<SpecError> {
     template::check(spec, &mut errors);
     let object = spec.manifest.as_ref().map(|manifest| manifest.object());
     let manifest = object.as_ref().filter(|object| is_checked(object));
-    if let Some(manifest) = manifest {
+    if let Some(kind) = spec.defined_kind().filter(|_| manifest.is_some()) {
+        defined::check(spec, kind, &mut errors);
+    } else if let Some(manifest) = manifest {
         check_types(manifest, &mut errors);
         // Values of the wrong type would only cause misleading errors below.
         if errors.0.is_empty() {
@@ -97,8 +101,8 @@ pub fn problems(spec: &WorkloadSpec) -> Vec<SpecError> {
         }
     }
     // No annotation turns these off, because quota and the planner rely on them.
-    if let Some(object) = object.filter(|_| errors.0.is_empty()) {
-        for error in Controls::of(&object).problems {
+    if let Some(manifest) = spec.manifest.as_ref().filter(|_| errors.0.is_empty()) {
+        for error in Controls::of_manifest(manifest).problems {
             errors.add(format!("{MANIFEST}.{}", error.field), error.problem);
         }
     }
@@ -121,7 +125,8 @@ pub fn warnings(spec: &WorkloadSpec) -> Vec<SpecError> {
 /// changed, because a manifest means what it means in Kubernetes.
 fn small_shared_memory(spec: &WorkloadSpec) -> Option<SpecError> {
     let manifest = spec.manifest.as_ref()?;
-    let gang = manifest.gang().filter(|gang| gang.framework == Framework::Batch)?;
+    let gang =
+        manifest.gang().filter(|gang| gang.framework == Framework::Batch && manifest.defined_kind().is_none())?;
     gang.groups.iter().find(|group| group.each.gpu_milli > 1000)?;
     let pod = &manifest.object()["spec"]["template"]["spec"];
     let containers = pod["containers"].as_array().into_iter().flatten();
@@ -140,6 +145,7 @@ pub(crate) fn companion_problems(object: &Value) -> Vec<SpecError> {
     let mut errors = Errors::default();
     match object["kind"].as_str() {
         _ if !is_checked(object) => {}
+        Some("TrainingRuntime") => {}
         Some("ConfigMap") => schema::check::<ConfigMap>(object, "", "", true, &mut errors),
         Some("ResourceClaimTemplate") => schema::check::<ResourceClaimTemplate>(object, "", "", true, &mut errors),
         _ => schema::check::<Service>(object, "", "", true, &mut errors),
@@ -201,8 +207,12 @@ fn check_values(manifest: &Value, errors: &mut Errors) {
     let (spec, path) = (&manifest["spec"], |pointer: &str| field_path(MANIFEST, pointer));
     errors.metadata(&path("/metadata"), &manifest["metadata"]);
     for pointer in pod_templates(manifest) {
-        let (template, kind) = (manifest.pointer(&pointer).unwrap_or(&Value::Null), &manifest["kind"]);
-        pod::check(template, &path(&pointer), kind.as_str().unwrap_or_default(), errors);
+        let additions = match kind_of(manifest).and_then(|kind| kind.hook) {
+            Some(Hook::Job) => pod::Additions::Nothing,
+            Some(Hook::Spark) => pod::Additions::NamesAndImages,
+            _ => pod::Additions::Volumes,
+        };
+        pod::check(manifest.pointer(&pointer).unwrap_or(&Value::Null), &path(&pointer), additions, errors);
     }
     if let Some(text) = spec["runtimeEnvYAML"].as_str().filter(|text| !text.trim().is_empty()) {
         let problem = runtime_env_problem(text);

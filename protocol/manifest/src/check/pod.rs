@@ -11,10 +11,19 @@ use super::Errors;
 /// The resources without a domain. Huge pages come in addition.
 const RESOURCES: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
 
-/// Checks a template whose fields have the right types. `kind` is that of its manifest.
-pub(super) fn check(template: &Value, path: &str, kind: &str, errors: &mut Errors) {
-    // Spark fills in names and images. Both operators add volumes, such as KubeRay's `ray-token`.
-    let (is_complete, has_all_volumes) = (kind != "SparkApplication", kind == "Job");
+/// What an operator may add to a template.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Additions {
+    Nothing,
+    /// Volumes, such as KubeRay's `ray-token`.
+    Volumes,
+    /// The names and images of containers, and volumes.
+    NamesAndImages,
+}
+
+/// Checks a template whose fields have the right types.
+pub(super) fn check(template: &Value, path: &str, additions: Additions, errors: &mut Errors) {
+    let (is_complete, has_all_volumes) = (additions != Additions::NamesAndImages, additions == Additions::Nothing);
     errors.labels(&format!("{path}.metadata.labels"), &template["metadata"]["labels"]);
     let (spec, path) = (&template["spec"], format!("{path}.spec"));
     errors.labels(&format!("{path}.nodeSelector"), &spec["nodeSelector"]);

@@ -23,6 +23,6 @@ pub(super) fn check(spec: &WorkloadSpec, errors: &mut Errors) {
         for main in containers.into_iter().flatten().filter(|container| container["name"] == MAIN_CONTAINER) {
             main["image"] = json!("the workload's");
         }
-        pod::check(&template, TEMPLATE, "Job", errors);
+        pod::check(&template, TEMPLATE, pod::Additions::Nothing, errors);
     }
 }

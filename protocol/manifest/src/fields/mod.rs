@@ -63,7 +63,8 @@ pub type Condition = fn(&Written<'_>) -> bool;
 /// A field of a submitted object that is not `null`.
 #[derive(Debug)]
 pub struct Written<'a> {
-    kind: &'a str,
+    /// The title of its kind's table, or `None` for a kind that is described by a definition.
+    kind: Option<&'a str>,
     path: &'a str,
     value: &'a Value,
     parent: &'a Value,

@@ -14,9 +14,11 @@ pub(super) const TEMPLATE: Table = Table {
     title: "Pod template",
     rows: &[
         nested("metadata", &[LABELS, kept("finalizers generateName name namespace ownerReferences"), SET_BY_SERVER]),
-        nested("spec", SPEC),
+        POD_SPEC,
     ],
 };
+
+pub(super) const POD_SPEC: Row = nested("spec", SPEC);
 
 pub(super) const AFFINITY: Row = checked("affinity", "required terms are planned; preferred ones get a warning");
 pub(super) const GRACE_PERIOD: Row = changed(
@@ -50,7 +52,11 @@ const SPEC: &[Row] = &[
     ),
     changed(
         "restartPolicy",
-        |field| is_set(field) && field.value != "Never" && (field.kind != "Job" || field.value != "OnFailure"),
+        |field| {
+            is_set(field)
+                && field.value != "Never"
+                && field.kind.is_some_and(|kind| kind != "Job" || field.value != "OnFailure")
+        },
         "it becomes Never, except for OnFailure in a Job: write Never, and set the retries of the whole \
              object",
     )
@@ -108,5 +114,5 @@ fn sets_own_variable(env: &Written<'_>) -> bool {
 
 fn restarts_outside_job(field: &Written<'_>) -> bool {
     let is_sidecar = field.path.contains(".initContainers[") && field.parent["restartPolicy"] == "Always";
-    field.kind != "Job" && !is_sidecar && is_set(field) && field.value != "Never"
+    field.kind.is_some_and(|kind| kind != "Job") && !is_sidecar && is_set(field) && field.value != "Never"
 }

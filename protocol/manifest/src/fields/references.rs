@@ -60,7 +60,7 @@ fn service_of_one_task(spec: &WorkloadSpec) -> Option<SpecError> {
 }
 
 /// Finds a container that is told the name of a ConfigMap, presumably to read it from the API server.
-fn config_map_in_text(spec: &WorkloadSpec, object: &Value) -> Option<SpecError> {
+pub(super) fn config_map_in_text(spec: &WorkloadSpec, object: &Value) -> Option<SpecError> {
     let config_maps = || spec.objects.iter().filter(|object| object.kind == CompanionKind::ConfigMap);
     config_maps().next()?;
     pod_templates(object).iter().find_map(|pointer| {

@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 
 use protocol::ids::WorkloadName;
-use protocol::workload::{POOL_LABEL, PRIORITY_ANNOTATION, SpecError, WorkloadSpec};
+use protocol::workload::{POOL_LABEL, PRIORITY_ANNOTATION, SpecError, WorkloadSpec, field_path, pod_templates};
 use serde_json::Value;
 
+use super::metadata::METADATA;
+use super::pod::{POD_SPEC, TEMPLATE};
 use super::{KINDS, Row, Treatment, Written, is_set, references};
 use crate::locate::child;
 use crate::{check, explain};
@@ -20,9 +22,12 @@ const MAX_FIELDS: usize = 100;
 /// before it is completed. `has_policy` is false below feature level 7.
 pub fn warnings(spec: &WorkloadSpec, name: &WorkloadName, has_policy: bool) -> Vec<SpecError> {
     let Some(object) = spec.manifest.as_ref().map(|manifest| manifest.object()) else { return vec![] };
+    if spec.defined_kind().is_some() {
+        return of_defined_kind(spec, &object);
+    }
     let Some(table) = KINDS.iter().find(|table| object["kind"] == table.title) else { return vec![] };
     let mut walk = Walk {
-        kind: table.title,
+        kind: Some(table.title),
         has_policy,
         reports_unknown: check::is_checked(&object),
         reported: BTreeSet::new(),
@@ -37,6 +42,23 @@ pub fn warnings(spec: &WorkloadSpec, name: &WorkloadName, has_policy: bool) -> V
     }
     found.extend(references::warnings(spec, name, &object));
     found.extend(unread_in_workload(spec, &object));
+    found
+}
+
+/// Looks up the fields that all kinds share. The definition has rules for the others.
+fn of_defined_kind(spec: &WorkloadSpec, object: &Value) -> Vec<SpecError> {
+    const OF_OBJECT: &[Row] = &[METADATA];
+    const OF_POD: &[Row] = &[METADATA, POD_SPEC];
+    let mut walk =
+        Walk { kind: None, has_policy: true, reports_unknown: false, reported: BTreeSet::new(), found: vec![] };
+    let templates = pod_templates(object);
+    walk.visit(object, "", if templates == [""] { OF_POD } else { OF_OBJECT });
+    for pointer in templates.iter().filter(|pointer| !pointer.is_empty()) {
+        walk.visit(object.pointer(pointer).unwrap_or(&Value::Null), &field_path("", pointer), TEMPLATE.rows);
+    }
+    let mut found = walk.found;
+    found.extend(references::config_map_in_text(spec, object));
+    found.extend(unread_in_workload(spec, object));
     found
 }
 
@@ -57,7 +79,7 @@ fn unread_in_workload(spec: &WorkloadSpec, object: &Value) -> Vec<SpecError> {
 }
 
 struct Walk<'a> {
-    kind: &'static str,
+    kind: Option<&'static str>,
     has_policy: bool,
     reports_unknown: bool,
     /// The names of fields with their warnings. Groups and containers often repeat each other.

@@ -261,6 +261,14 @@ pub enum Obstacle {
         /// The field.
         feature: Feature,
     },
+    /// The cluster does not serve the manifest's kind, or its agent may not create it.
+    #[n(43, level = 7)]
+    NoKind {
+        /// The kind, with its `apiVersion`.
+        wanted: String,
+        /// What provides it.
+        operator: String,
+    },
     /// An earlier attempt may have written to a volume claim of another cluster.
     #[n(41, level = 7)]
     ClaimElsewhere {

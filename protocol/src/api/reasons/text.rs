@@ -80,6 +80,9 @@ impl fmt::Display for Obstacle {
             Obstacle::NoManifests { framework } => {
                 write!(f, "does not run Kubernetes {} manifests (spec.manifest)", native_kind(*framework))
             }
+            Obstacle::NoKind { wanted, operator } => {
+                write!(f, "does not run {wanted}, which needs {operator} and an agent with the rights for it")
+            }
             Obstacle::NoFeature { feature } => {
                 write!(f, "does not support {feature}, which needs {}", feature.supported_by())
             }

@@ -10,6 +10,7 @@ use super::field::{Findings, ManifestField};
 use super::labels::JOB_LABELS;
 use super::parts::{field_path, pod_templates, priority_class_uses};
 use super::{pod, ray};
+use crate::kinds::{Hook, KindSpec};
 use crate::kubernetes::{Quantity, Round};
 use crate::resources::{Cpu, Memory};
 
@@ -58,28 +59,30 @@ impl FromStr for DefaultRequests {
     }
 }
 
-/// Completes a manifest that has no errors. `field` is its path, for warnings.
-pub(super) fn complete(object: &mut Value, field: &str, defaults: DefaultRequests, findings: &mut Findings) {
+/// Completes a manifest that has no errors.
+pub(super) fn complete(object: &mut Value, kind: &KindSpec, defaults: DefaultRequests, findings: &mut Findings) {
     remove(object, "", &["status"]);
     remove(object, "/metadata", &["managedFields"]);
-    if let Some((class, pointer, name)) = priority_class_uses(object).into_iter().find(|(class, ..)| !class.is_empty())
+    if let Some((pointer, class)) =
+        priority_class_uses(Some(kind), object).into_iter().find(|(_, class)| !class.is_empty())
     {
         let warning = format!(
             "{class} does not order Tidewater's queue, and is replaced where it could evict other jobs: set the \
              annotation {}",
             super::PRIORITY_ANNOTATION
         );
-        ManifestField::root(&Value::Null, &field_path(field, &pointer)).get(name).warn(warning, findings);
+        ManifestField::root(&Value::Null, &field_path("", &pointer)).warn(warning, findings);
     }
-    match object["kind"].as_str() {
-        Some("Job") => {
+    match kind.hook {
+        Some(Hook::Job) => {
             remove(object, "/spec", &["selector", "manualSelector"]);
             remove(object, "/metadata/labels", &JOB_LABELS);
             remove(object, "/spec/template/metadata/labels", &JOB_LABELS);
         }
-        Some("RayJob") => complete_ray_job(&mut object["spec"]),
+        Some(Hook::RayJob) => complete_ray_job(&mut object["spec"]),
         // Spark has defaults of its own.
-        _ => return,
+        Some(Hook::Spark) => return,
+        _ => {}
     }
     for pointer in pod_templates(object).iter().filter(|pointer| !pointer.ends_with("submitterPodTemplate")) {
         let Some(template) = object.pointer_mut(pointer) else { continue };
@@ -89,7 +92,8 @@ pub(super) fn complete(object: &mut Value, field: &str, defaults: DefaultRequest
                 "the pods get the default requests {}, unless their namespace has a LimitRange: set what they need",
                 added.join(" and ")
             );
-            ManifestField::root(template, &field_path(field, pointer)).warn(warning, findings);
+            ManifestField::root(template, &field_path("", if pointer.is_empty() { "/spec" } else { pointer }))
+                .warn(warning, findings);
         }
     }
 }
@@ -110,7 +114,7 @@ fn complete_ray_job(spec: &mut Value) {
 }
 
 /// Adds the requests that no container of a template has. Returns them for people.
-fn add_requests(template: &mut Value, defaults: DefaultRequests) -> Vec<String> {
+pub(super) fn add_requests(template: &mut Value, defaults: DefaultRequests) -> Vec<String> {
     let requested = pod::requests(&ManifestField::root(&template["spec"], ""), &mut Findings::default());
     let missing = [
         ("cpu", requested.cpu_milli, defaults.cpu.to_string()),

@@ -23,6 +23,15 @@ pub(super) struct Findings {
 }
 
 impl Findings {
+    /// Adds the findings of another reader, and moves each to the field that `relocate` chooses.
+    pub(super) fn absorb(&mut self, other: Self, relocate: impl Fn(SpecError) -> SpecError) {
+        self.errors.extend(other.errors.into_iter().map(&relocate));
+        self.warnings.extend(other.warnings.into_iter().map(&relocate));
+        self.submission_errors.extend(other.submission_errors.into_iter().map(&relocate));
+        self.has_unplanned_rules |= other.has_unplanned_rules;
+        self.has_claims |= other.has_claims;
+    }
+
     /// Runs a reader whose errors reject only new submissions.
     pub(super) fn on_submission<T>(&mut self, read: impl FnOnce(&mut Self) -> T) -> T {
         let before = self.errors.len();
@@ -54,6 +63,19 @@ impl<'a> ManifestField<'a> {
             (path, true) => format!("{path}[{name:?}]"),
         };
         Self { value, path }
+    }
+
+    /// Returns the field at a JSON pointer.
+    pub(super) fn at(&self, pointer: &str) -> Self {
+        Self {
+            value: self.value.and_then(|value| value.pointer(pointer)),
+            path: super::field_path(&self.path, pointer),
+        }
+    }
+
+    /// Moves an error whose path begins at this field to the root.
+    pub(super) fn error_below(&self, error: SpecError) -> SpecError {
+        SpecError { field: [&self.path, ".", &error.field].concat().trim_matches('.').to_owned(), ..error }
     }
 
     /// Returns the entries of a list. A missing list is empty. Reports an error if it isn't a list.

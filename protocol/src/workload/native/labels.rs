@@ -18,6 +18,9 @@ const JOB_NAME: [&str; 2] = ["job-name", "batch.kubernetes.io/job-name"];
 pub(super) const JOB_LABELS: [&str; 4] =
     ["controller-uid", "batch.kubernetes.io/controller-uid", JOB_NAME[0], JOB_NAME[1]];
 
+/// The labels that the agent sets.
+const OF_AGENT: [&str; 4] = [WORKLOAD, GROUP, ATTEMPT, MANAGED_BY];
+
 /// Labels whose values differ within a group or are chosen in the cluster, and the framework whose pods have them.
 const UNPREDICTABLE: [(&str, Option<Framework>); 10] = [
     ("batch.kubernetes.io/job-completion-index", Some(Framework::Batch)),
@@ -57,8 +60,7 @@ pub(super) fn of_pods<'a>(
 ) -> Arc<LabelSet> {
     static OF_JOBS: LazyLock<[Arc<LabelSet>; 2]> =
         LazyLock::new(|| [OWN_VALUE, OWN_NAME].map(|name| Arc::new(of_job(name).into_iter().collect())));
-    // The agent replaces these.
-    labels.retain(|(key, _)| ![WORKLOAD, GROUP, ATTEMPT, MANAGED_BY].contains(key));
+    labels.retain(|(key, _)| !OF_AGENT.contains(key));
     let defaults: &[(&str, &str)] = match framework {
         Framework::Batch if labels.is_empty() => return Arc::clone(&OF_JOBS[usize::from(name == OWN_NAME)]),
         Framework::Batch => &of_job(name),
@@ -80,6 +82,11 @@ pub(super) fn of_pods<'a>(
         }
     };
     Arc::new(defaults.iter().copied().chain(labels).collect())
+}
+
+/// Returns the labels of pods whose controller's own labels are unknown.
+pub(super) fn of_author(labels: Labels<'_>) -> Arc<LabelSet> {
+    Arc::new(labels.into_iter().filter(|(key, _)| !OF_AGENT.contains(key)).collect())
 }
 
 fn of_job(name: &str) -> [(&str, &str); 4] {
@@ -115,6 +122,8 @@ pub(super) struct GroupLabels<'a> {
     pub(super) labels: &'a LabelSet,
     /// True if the attempt has a Job for each of several groups.
     pub(super) has_several_jobs: bool,
+    /// False if their controller may add labels that are unknown.
+    pub(super) is_complete: bool,
 }
 
 impl GroupLabels<'_> {
@@ -153,6 +162,9 @@ impl GroupLabels<'_> {
     /// Returns the conditions that a requirement stands for, or `None` if it can't be planned.
     fn conditions(&self, requirement: &LabelRequirement) -> Option<Vec<LabelRequirement>> {
         let key = requirement.key.as_str();
+        if !self.is_complete && self.labels.get(key).is_none() && !OF_AGENT.contains(&key) {
+            return None;
+        }
         let unpredictable = UNPREDICTABLE.iter().find(|(label, _)| *label == key);
         if requirement.values != [SAME_VALUE] {
             return unpredictable.is_none().then(|| vec![requirement.clone()]);

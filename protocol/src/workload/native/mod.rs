@@ -1,5 +1,4 @@
-//! Manifests of Kubernetes objects that users submit unchanged: a `RayJob` of KubeRay, a
-//! `SparkApplication` of the Spark operator, or a `Job`.
+//! Manifests of Kubernetes objects that users submit unchanged. [`crate::kinds`] has the definitions of their kinds.
 //!
 //! The resource requests are read once, on submission. The manifest itself is stored as text and
 //! sent to the agent of the chosen cluster. Missing fields get the defaults of KubeRay 1.6, the
@@ -7,6 +6,7 @@
 
 mod accelerators;
 mod complete;
+mod defined;
 mod field;
 mod job;
 mod labels;
@@ -16,12 +16,14 @@ mod pod;
 mod policy;
 mod ray;
 mod reading;
+mod revision;
 mod rules;
 mod selectors;
 mod spark;
 mod template;
 #[cfg(test)]
 mod tests;
+pub mod train_job;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,12 +32,14 @@ use record::Record;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
 
+use self::defined::Defined;
 use self::field::{Findings, ManifestField};
 use self::labels::{GroupLabels, Labels};
 use self::reading::Reading;
-use super::{Framework, GRACE_PERIOD, GroupNeed, MAX_GRACE_PERIOD, ScheduledKind, SpecError, WorkloadSpec};
+use super::{Companion, Framework, GRACE_PERIOD, GroupNeed, MAX_GRACE_PERIOD, ScheduledKind, SpecError, WorkloadSpec};
 use crate::api::{API_VERSION, Metadata, WorkloadObject};
 use crate::ids::{BadName, GroupName, Namespace, PoolName, WorkloadName};
+use crate::kinds::{Catalog, Hook, built_in, built_in_kind, group_of, kind_of};
 use crate::kubernetes::{LabelSet, OWN_NAME};
 use crate::pool::PoolPath;
 use crate::resources::Span;
@@ -70,6 +74,9 @@ pub struct NativeManifest {
     text: String,
     /// `None` if the manifest has errors.
     gang: Option<NativeGang>,
+    /// `None` for the kinds that a framework reads, and for unknown ones.
+    #[n(2, default, critical, level = 7)]
+    defined: Option<Box<Defined>>,
 }
 
 /// The gang that a manifest describes.
@@ -101,6 +108,15 @@ pub struct NativeGang {
     /// Its retries, success rules and deadline. Without a policy, a manifest runs as in release 0.2.0.
     #[n(8, default, level = 7)]
     pub policy: Option<Box<RunPolicy>>,
+    /// The groups whose count is 0.
+    #[n(9, default, level = 7)]
+    pub empty_groups: Vec<GroupNeed>,
+    /// True if its operator creates volume claims, which stay in their cluster.
+    #[n(10, default, level = 7)]
+    pub keeps_volumes: bool,
+    /// True if the manifest asks for no pods at all. The workload is on hold then.
+    #[n(11, default, level = 7)]
+    pub is_scaled_to_zero: bool,
 }
 
 impl NativeGang {
@@ -116,6 +132,9 @@ impl NativeGang {
             labels: BTreeMap::new(),
             has_claims: false,
             policy: None,
+            empty_groups: vec![],
+            keeps_volumes: false,
+            is_scaled_to_zero: false,
         }
     }
 
@@ -129,9 +148,13 @@ impl NativeGang {
         findings: &mut Findings,
     ) {
         let framework = self.framework;
-        let has_own_labels = !written.is_empty();
-        let labels = labels::of_pods(framework, &group.name, OWN_NAME, written);
-        let own = GroupLabels { framework, group: &group.name, labels: &labels, has_several_jobs: false };
+        let is_complete = reading.defined.is_none();
+        let has_own_labels = !written.is_empty() || !is_complete;
+        let labels = match is_complete {
+            true => labels::of_pods(framework, &group.name, OWN_NAME, written),
+            false => labels::of_author(written),
+        };
+        let own = GroupLabels { framework, group: &group.name, labels: &labels, has_several_jobs: false, is_complete };
         findings.has_unplanned_rules |= !rules::change(&mut group.constraints, |rules| {
             findings.selects_own_name |= reading.name.is_some_and(|name| own.replace_name(name, rules));
             own.resolve(rules)
@@ -147,35 +170,55 @@ impl NativeGang {
     }
 }
 
-/// The supported kinds, with their `apiVersion`, `kind` and framework.
-const KINDS: [(&str, &str, Framework); 3] = [
-    ("ray.io/v1", "RayJob", Framework::Ray),
-    ("sparkoperator.k8s.io/v1beta2", "SparkApplication", Framework::Spark),
-    ("batch/v1", "Job", Framework::Batch),
-];
-
-/// Returns true if manifests of this kind can be submitted.
+/// Returns true if manifests of this kind can be submitted to every fleet.
 pub fn is_native(kind: &str) -> bool {
-    KINDS.iter().any(|(_, known, _)| *known == kind) || ScheduledKind::named(kind).is_some()
+    built_in_kind(kind).is_some() || ScheduledKind::named(kind).is_some()
 }
 
 /// Returns the manifest kind of a framework.
 pub fn native_kind(framework: Framework) -> &'static str {
-    KINDS.iter().find(|(.., runs)| *runs == framework).map_or("object", |(_, kind, _)| kind)
+    &framework.kind().kind
 }
 
 impl NativeManifest {
-    /// Reads the requests of a manifest.
+    /// Reads the requests of a manifest of a built-in kind. Others need [`WorkloadSpec::resolve_kind`].
     pub fn new(object: &Value) -> Self {
-        Self { text: object.to_string(), gang: read(object, FIELD, Reading::default(), &mut Findings::default()) }
+        let mut manifest =
+            Self { text: object.to_string(), gang: None, defined: kind_of(object).and_then(Defined::of) };
+        manifest.gang = manifest.read(object, FIELD, Reading::default()).0;
+        manifest
+    }
+
+    /// Replaces its object by one with the same pods.
+    pub fn set_object(&mut self, object: &Value) {
+        self.text = object.to_string();
+    }
+
+    /// Reads its object. `field` is the path of that for messages.
+    fn read(&self, object: &Value, field: &str, reading: Reading<'_>) -> (Option<NativeGang>, Findings) {
+        let mut findings = Findings::default();
+        let gang = read(object, field, Reading { defined: self.defined.as_deref(), ..reading }, &mut findings);
+        (gang, findings)
     }
 
     /// Completes a manifest that is submitted, and returns warnings for its author. They name its own fields.
     pub fn complete(&mut self, defaults: DefaultRequests) -> Vec<SpecError> {
-        let (mut object, mut findings) = (self.object(), Findings::default());
-        if read(&object, "", Reading::default(), &mut findings).is_some() {
-            complete::complete(&mut object, "", defaults, &mut findings);
-            *self = Self::new(&object);
+        self.complete_with(&[], defaults)
+    }
+
+    /// Does the same for a manifest that these objects come with.
+    pub fn complete_with(&mut self, objects: &[Companion], defaults: DefaultRequests) -> Vec<SpecError> {
+        let mut object = self.object();
+        let reading = Reading { objects, ..Reading::default() };
+        let (gang, mut findings) = self.read(&object, "", reading);
+        if let Some(gang) = gang {
+            let kind = self.defined_kind().unwrap_or(gang.framework.kind());
+            complete::complete(&mut object, kind, defaults, &mut findings);
+            self.set_object(&object);
+            if let Some(defined) = &mut self.defined {
+                defined.kind = Arc::new(defined.kind.without_messages());
+            }
+            self.gang = self.read(&object, FIELD, reading).0;
         }
         findings.warnings
     }
@@ -197,9 +240,10 @@ impl NativeManifest {
 
     /// Shortens the grace periods of the groups that have more than `max`.
     pub(super) fn limit_grace_periods(&mut self, max: Span) {
+        let groups: Vec<GroupName> = self.all_groups().map(|group| group.name.clone()).collect();
         let Some(gang) = &mut self.gang else { return };
-        for group in &gang.groups {
-            let period = gang.grace_periods.entry(group.name.clone()).or_insert(GRACE_PERIOD);
+        for group in groups {
+            let period = gang.grace_periods.entry(group).or_insert(GRACE_PERIOD);
             *period = max.min(*period);
         }
     }
@@ -221,15 +265,18 @@ impl NativeManifest {
     /// Returns all errors, each with its field. A manifest that had none when it was read never has any: the
     /// log must lead to the same state when later releases read manifests by other rules.
     pub fn problems(&self) -> Vec<SpecError> {
+        self.problems_with(&[])
+    }
+
+    pub(super) fn problems_with(&self, objects: &[Companion]) -> Vec<SpecError> {
         if self.text.len() > MAX_NATIVE {
             let problem = format!("it has {} bytes; at most {MAX_NATIVE} are allowed", self.text.len());
             return vec![SpecError { field: FIELD.into(), problem }];
         }
-        let mut findings = Findings::default();
-        if self.gang.is_none() {
-            read(&self.object(), FIELD, Reading::default(), &mut findings);
+        match self.gang {
+            Some(_) => vec![],
+            None => self.read(&self.object(), FIELD, Reading { objects, ..Reading::default() }).1.errors,
         }
-        findings.errors
     }
 
     /// Returns a Spark property of the manifest.
@@ -255,9 +302,33 @@ impl<'de> Deserialize<'de> for NativeManifest {
 /// namespace. A label can name its pool, and an annotation its priority. Errors name the fields of
 /// the manifest.
 pub fn workload_of(object: &Value) -> Result<WorkloadObject, Vec<SpecError>> {
-    if let Some(scheduled) = object["kind"].as_str().and_then(ScheduledKind::named) {
+    workload_in(object, &Catalog::default())
+}
+
+/// Does the same as [`workload_of`] with the definitions and training runtimes of a catalog.
+pub fn workload_in(object: &Value, catalog: &Catalog) -> Result<WorkloadObject, Vec<SpecError>> {
+    let text = |field: &str| object[field].as_str().unwrap_or_default();
+    if let Some(scheduled) =
+        ScheduledKind::named(text("kind")).filter(|_| catalog.kind(text("apiVersion"), text("kind")).is_none())
+    {
         return scheduled.workload_of(object);
     }
+    workload_with(object, |spec| {
+        spec.resolve_kind(catalog);
+        let unread = spec.manifest.as_ref().filter(|manifest| manifest.gang.is_none());
+        unread.map(|manifest| manifest.read(object, "", spec.reading()).1.errors).unwrap_or_default()
+    })
+}
+
+/// Does the same as [`workload_of`], but checks only the metadata. The pods may depend on definitions that are gone.
+pub fn unchecked_workload_of(object: &Value) -> Result<WorkloadObject, Vec<SpecError>> {
+    workload_with(object, |_| vec![])
+}
+
+fn workload_with(
+    object: &Value,
+    check: impl FnOnce(&mut WorkloadSpec) -> Vec<SpecError>,
+) -> Result<WorkloadObject, Vec<SpecError>> {
     let mut findings = Findings::default();
     let root = ManifestField::root(object, "");
     let metadata = root.get("metadata");
@@ -276,15 +347,14 @@ pub fn workload_of(object: &Value) -> Result<WorkloadObject, Vec<SpecError>> {
     let priority = metadata.get("annotations").get(PRIORITY_ANNOTATION);
     let whole = |text: &str| text.parse::<i32>().map_err(|_| "it is not a whole number between -2^31 and 2^31");
     let priority = priority.is_set().then(|| priority.parse_required(whole, "set a number", &mut findings)).flatten();
-    read(object, "", Reading::default(), &mut findings);
-    let Some(name) = name.filter(|_| findings.errors.is_empty()) else { return Err(findings.errors) };
-    let manifest = Some(NativeManifest::new(object));
-    let spec = WorkloadSpec {
+    let mut spec = WorkloadSpec {
         pool: pool.map(PoolPath::from),
         priority: priority.unwrap_or_default(),
-        manifest,
+        manifest: Some(NativeManifest::new(object)),
         ..WorkloadSpec::default()
     };
+    findings.errors.extend(check(&mut spec));
+    let Some(name) = name.filter(|_| findings.errors.is_empty()) else { return Err(findings.errors) };
     let metadata = Metadata::named(name, namespace);
     Ok(WorkloadObject {
         api_version: API_VERSION.to_owned(),
@@ -300,15 +370,15 @@ fn read(object: &Value, field: &str, reading: Reading<'_>, findings: &mut Findin
     let root = ManifestField::root(object, field);
     let text_field = |name: &str| object.get(name).and_then(Value::as_str).unwrap_or_default();
     let (version, kind) = (text_field("apiVersion"), text_field("kind"));
-    let known = KINDS.iter().find(|(_, known, _)| *known == kind);
-    let Some((wanted, _, framework)) = known else {
-        let kinds: Vec<String> = KINDS.iter().map(|(version, kind, _)| format!("{kind} ({version})")).collect();
-        root.get("kind")
-            .report(format!("{kind:?} manifests are not supported: submit one of {}", kinds.join(", ")), findings);
+    let Some(definition) = reading.defined.map(|defined| &defined.kind).or_else(|| built_in_kind(kind)) else {
+        root.get("kind").report(unknown_kind(kind), findings);
         return None;
     };
-    if version != *wanted {
-        root.get("apiVersion").report(format!("it is {version:?}: a {kind} must have {wanted}"), findings);
+    let wanted = &definition.api_version;
+    if version != wanted {
+        let is_other_group = group_of(version).contains('.') && group_of(version) != group_of(wanted);
+        let hint = if is_other_group { ", unless an administrator defines this kind (`tidewater kinds`)" } else { "" };
+        root.get("apiVersion").report(format!("it is {version:?}: a {kind} must have {wanted}{hint}"), findings);
         return None;
     }
     let spec = root.get("spec");
@@ -317,6 +387,10 @@ fn read(object: &Value, field: &str, reading: Reading<'_>, findings: &mut Findin
         return None;
     }
     let reading = Reading { name: reading.name.or(object["metadata"]["name"].as_str()), ..reading };
+    let Some(framework) = definition.hook.and_then(Hook::framework) else {
+        let gang = defined::gang(definition, &root, reading, findings);
+        return findings.errors.is_empty().then_some(NativeGang { has_claims: findings.has_claims, ..gang });
+    };
     let mut gang = match framework {
         Framework::Ray => ray::gang(&spec, reading, findings),
         Framework::Spark => spark::gang(&root, reading, findings),
@@ -336,6 +410,15 @@ fn read(object: &Value, field: &str, reading: Reading<'_>, findings: &mut Findin
     gang.needs_level_3 = findings.needs_level_3;
     gang.has_claims = findings.has_claims;
     findings.errors.is_empty().then_some(gang)
+}
+
+/// Returns the error for a manifest whose kind has no definition.
+pub fn unknown_kind(kind: &str) -> String {
+    let kinds: Vec<&str> = built_in().iter().map(|known| known.kind.as_str()).collect();
+    format!(
+        "{kind:?} manifests are not supported: submit one of {}, or have an administrator define the kind (`tidewater kinds`)",
+        kinds.join(", ")
+    )
 }
 
 /// Returns a parser of names that tells if its text is still a template.

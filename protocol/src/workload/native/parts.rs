@@ -2,41 +2,31 @@
 
 use serde_json::Value;
 
+use crate::kinds::{KindSpec, container_lists, kind_of, unescape};
+
 /// Returns the JSON pointers of a manifest's pod templates.
 pub fn pod_templates(object: &Value) -> Vec<String> {
-    const FIXED: [&str; 5] = [
-        "/spec/template",
-        "/spec/driver/template",
-        "/spec/executor/template",
-        "/spec/submitterPodTemplate",
-        "/spec/rayClusterSpec/headGroupSpec/template",
-    ];
-    const WORKERS: &str = "/spec/rayClusterSpec/workerGroupSpecs";
-    let workers = object.pointer(WORKERS).and_then(Value::as_array).map_or(0, Vec::len);
-    let all =
-        FIXED.map(str::to_owned).into_iter().chain((0..workers).map(|index| format!("{WORKERS}/{index}/template")));
-    all.filter(|pointer| object.pointer(pointer).is_some_and(Value::is_object)).collect()
+    if let Some(kind) = kind_of(object) {
+        return kind.templates(object);
+    }
+    // The admission has checked that the definition names exactly these.
+    let lists = container_lists(object);
+    lists.iter().filter_map(|list| list.strip_suffix("/spec/containers")).map(str::to_owned).collect()
 }
 
-/// Returns each priority class of a manifest with the JSON pointer of the object that names it, and its field there.
-pub fn priority_class_uses(object: &Value) -> Vec<(String, String, &'static str)> {
-    const FIELD: &str = "priorityClassName";
-    const OF_OPERATORS: [(&str, &str); 4] = [
-        ("/metadata/labels", "ray.io/priority-class-name"),
-        ("/spec/batchSchedulerOptions", FIELD),
-        ("/spec/driver", FIELD),
-        ("/spec/executor", FIELD),
-    ];
-    let of_pods = pod_templates(object).into_iter().map(|template| (format!("{template}/spec"), FIELD));
-    let places = of_pods.chain(OF_OPERATORS.map(|(pointer, field)| (pointer.to_owned(), field)));
-    places.filter_map(|(at, field)| Some((object.pointer(&at)?[field].as_str()?.to_owned(), at, field))).collect()
+/// Returns the JSON pointer of each field that names a priority class, with that class.
+pub fn priority_class_uses<'v>(kind: Option<&KindSpec>, object: &'v Value) -> Vec<(String, &'v str)> {
+    let of_pods = pod_templates(object).into_iter().map(|template| format!("{template}/spec/priorityClassName"));
+    let of_pods = of_pods.filter_map(|pointer| object.pointer(&pointer)?.as_str().map(|class| (pointer, class)));
+    of_pods.chain(kind.into_iter().flat_map(|kind| KindSpec::texts(&kind.priority_classes, object))).collect()
 }
 
 /// Returns the path of a field for messages, from the path of its object and its JSON pointer there.
 pub fn field_path(object: &str, pointer: &str) -> String {
-    pointer.split('/').skip(1).fold(object.to_owned(), |path, step| match step.parse::<usize>() {
+    pointer.split('/').skip(1).map(unescape).fold(object.to_owned(), |path, step| match step.parse::<usize>() {
         Ok(index) => format!("{path}[{index}]"),
-        Err(_) if path.is_empty() => step.to_owned(),
+        Err(_) if path.is_empty() => step,
+        Err(_) if step.contains(['.', '/']) => format!("{path}[{step:?}]"),
         Err(_) => format!("{path}.{step}"),
     })
 }
@@ -75,7 +65,7 @@ pub fn visit_config_maps(value: &mut Value, visit: &mut impl FnMut(&mut String))
 /// pod template.
 pub fn visit_claim_templates(value: &mut Value, visit: &mut impl FnMut(&mut String)) {
     let of_members = pod_templates(value).into_iter().filter(|pointer| !pointer.ends_with("submitterPodTemplate"));
-    for pointer in of_members.chain([String::new()]) {
+    for pointer in of_members.filter(|pointer| !pointer.is_empty()).chain([String::new()]) {
         let claims = value.pointer_mut(&format!("{pointer}/spec/resourceClaims")).and_then(Value::as_array_mut);
         for claim in claims.into_iter().flatten() {
             if let Some(Value::String(name)) = claim.get_mut("resourceClaimTemplateName") {

@@ -1,7 +1,8 @@
 //! Reads the pods of a workload in its context: its name, its claim templates, and the feature level.
 
+use super::defined::Defined;
 use super::field::Findings;
-use super::{FIELD, NativeManifest, read, rules};
+use super::{FIELD, NativeManifest, rules};
 use crate::ids::{GroupName, WorkloadName};
 use crate::kubernetes::{ObjectKind, PodConstraints};
 use crate::workload::{Companion, GroupNeed, SpecError, WorkloadSpec};
@@ -13,6 +14,8 @@ pub(super) struct Reading<'a> {
     pub(super) name: Option<&'a str>,
     /// The objects that come with the workload.
     pub(super) objects: &'a [Companion],
+    /// The definition of the manifest's kind, unless a framework reads it.
+    pub(super) defined: Option<&'a Defined>,
     /// True to read only what 0.2.0 reads. Its planner finds no node for a label that its agents don't report.
     pub(super) is_for_level_6: bool,
 }
@@ -24,14 +27,13 @@ impl NativeManifest {
     /// The workload can't run below that level.
     pub fn for_level_6(&mut self) -> Result<(), Vec<SpecError>> {
         let reading = Reading { is_for_level_6: true, ..Reading::default() };
-        let mut findings = Findings::default();
-        self.gang = Some(read(&self.object(), FIELD, reading, &mut findings).ok_or(findings.errors)?);
+        let (gang, findings) = self.read(&self.object(), FIELD, reading);
+        self.gang = Some(gang.ok_or(findings.errors)?);
         Ok(())
     }
 
     fn has_unplanned_rules(&self, reading: Reading<'_>) -> bool {
-        let mut findings = Findings::default();
-        let latest = read(&self.object(), FIELD, reading, &mut findings);
+        let (latest, findings) = self.read(&self.object(), FIELD, reading);
         let Some((stored, latest)) = self.gang.as_ref().zip(latest) else { return true };
         findings.has_unplanned_rules
             || stored.groups.iter().zip(&latest.groups).any(|(stored, latest)| lacks_rules(stored, latest))
@@ -55,9 +57,9 @@ impl WorkloadSpec {
     /// [`Self::has_unplanned_rules`], which saves parsing the manifest once more.
     pub fn read_pods(&mut self, name: &WorkloadName) -> bool {
         let mut findings = Findings::default();
-        let reading = Reading { name: Some(name.as_str()), objects: &self.objects, is_for_level_6: false };
+        let reading = Reading { name: Some(name.as_str()), objects: &self.objects, ..Reading::default() };
         if let Some(manifest) = &mut self.manifest {
-            manifest.gang = read(&manifest.object(), FIELD, reading, &mut findings);
+            (manifest.gang, findings) = manifest.read(&manifest.object(), FIELD, reading);
             findings.has_unplanned_rules |= manifest.gang.is_none();
         }
         if let Some(template) = self.pod_template.as_mut().filter(|_| !reading.objects.is_empty()) {
@@ -74,7 +76,7 @@ impl WorkloadSpec {
             None => Findings::default(),
         };
         if let Some(manifest) = &self.manifest {
-            read(&manifest.object(), FIELD, self.reading(), &mut findings);
+            findings.absorb(manifest.read(&manifest.object(), FIELD, self.reading()).1, |error| error);
         }
         findings.on_submission(|findings| rules::check_claim_templates(&self.objects, findings));
         // Several groups may have read the same field.

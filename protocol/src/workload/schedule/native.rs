@@ -61,7 +61,8 @@ impl ScheduledKind {
 
     /// Returns the kind as which a schedule appears to Kubernetes clients.
     pub fn of(spec: &WorkloadSpec) -> Option<&'static Self> {
-        let framework = spec.schedule.as_ref().and(spec.manifest.as_ref())?.gang()?.framework;
+        let manifest = spec.schedule.as_ref().and(spec.manifest.as_ref())?;
+        let framework = manifest.gang().filter(|_| manifest.defined_kind().is_none())?.framework;
         SCHEDULED_KINDS.iter().find(|known| known.framework == framework)
     }
 

@@ -90,6 +90,7 @@ fn config(federation: usize) -> Config {
             prices: vec![],
             separates_jobs: false,
             features: Default::default(),
+            kinds: Default::default(),
         },
         nodes: vec![],
         credentials: credentials(federation),

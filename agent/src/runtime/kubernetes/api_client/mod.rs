@@ -65,6 +65,10 @@ impl RequestError {
             409 if status.reason == "AlreadyExists" => ErrorKind::AlreadyExists,
             409 => ErrorKind::Transient,
             401 => ErrorKind::TransientAtStart(FailureClass::Infrastructure),
+            // Kubeflow Trainer's webhook has not seen the runtime yet that was created a moment ago.
+            _ if says("must be created before the TrainJob") => {
+                ErrorKind::TransientAtStart(FailureClass::Infrastructure)
+            }
             403 if says("exceeded quota") => ErrorKind::Permanent(FailureClass::Capacity),
             // The namespace or its quota is not ready, or the namespace is being deleted.
             403 if says("serviceaccount \"default\" not found")

@@ -97,6 +97,10 @@ pub(super) async fn confirm_end(context: &AttemptContext) {
         return;
     }
     let order = context.shared.records.get(context.attempt).and_then(|record| record.order);
+    // The controller of a service has replaced such pods long ago, as it does without Tidewater.
+    if order.as_ref().is_some_and(|order| order.spec.is_serving()) {
+        return;
+    }
     // No guard gets a permission any more, so an attempt with a fence ends itself.
     context.shared.guard_leases.forget(context.attempt);
     let fence = order.as_ref().and_then(|order| order.spec.fence());

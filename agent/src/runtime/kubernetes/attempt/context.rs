@@ -16,6 +16,7 @@ use super::super::failure::{failed, infrastructure};
 use super::super::records::launch_context::LaunchContext;
 use super::super::run_policy::tally::Tally;
 use super::super::shared::{AttemptHandle, Shared};
+use super::serving::Rollout;
 use crate::kube::Backoff;
 
 /// How long errors are retried that are normal while an API server starts or a namespace is new.
@@ -41,6 +42,7 @@ pub(in crate::runtime::kubernetes) struct AttemptContext {
     tally: Mutex<Tally>,
     /// Notified when the gate adds returned members to the tally.
     pub(super) members_returned: tokio::sync::Notify,
+    pub(super) rollout: tokio::sync::watch::Sender<Rollout>,
 }
 
 /// Whether objects may still appear because a create request got no response.
@@ -79,6 +81,7 @@ impl AttemptContext {
             gate_error: Mutex::default(),
             tally: Mutex::default(),
             members_returned: tokio::sync::Notify::new(),
+            rollout: tokio::sync::watch::Sender::default(),
         }
     }
 

@@ -126,13 +126,20 @@ impl RemainingObject {
     fn is_terminating(&self) -> bool {
         self.object.metadata.deletion_timestamp.is_some()
     }
+
+    /// Returns true if it still waits for what is below it. That never ends if its operator creates that again, or if
+    /// a webhook refuses the removal of the finalizer, as can happen with Kubeflow Trainer.
+    fn may_wait_for_ever(&self) -> bool {
+        let mut finalizers = self.object.metadata.finalizers.iter().flatten();
+        matches!(self.kind, Kind::Other(_)) && finalizers.any(|finalizer| finalizer == "foregroundDeletion")
+    }
 }
 
 /// Lists the remaining objects but Secrets, from the API server's store and not from its cache.
 async fn list_remaining(context: &AttemptContext, scope: &ObjectScope) -> Result<Vec<RemainingObject>, RequestError> {
     let labels = attempt_selector(context.attempt);
     let mut remaining = vec![];
-    for kind in scope.kinds(context.uses_claims()) {
+    for kind in scope.kinds(context) {
         let objects = context.api().list(kind, scope.namespace.as_deref(), &labels).await?;
         remaining.extend(objects.into_iter().map(|object| RemainingObject { kind, object }));
     }
@@ -154,7 +161,9 @@ async fn delete(context: &AttemptContext, remaining: &[RemainingObject], grace_m
 }
 
 async fn delete_owners(context: &AttemptContext, remaining: &[RemainingObject]) {
-    let is_owner = |r: &&RemainingObject| !matches!(r.kind, Kind::Pod | Kind::ResourceClaim) && !r.is_terminating();
+    let is_owner = |r: &&RemainingObject| {
+        !matches!(r.kind, Kind::Pod | Kind::ResourceClaim) && (!r.is_terminating() || r.may_wait_for_ever())
+    };
     let owners: Vec<&RemainingObject> = remaining.iter().filter(is_owner).collect();
     for chunk in owners.chunks(PARALLEL_DELETES) {
         join_all(chunk.iter().map(|owner| delete_owner(context, owner))).await;
@@ -173,8 +182,10 @@ pub(super) async fn delete_jobs(context: &AttemptContext, namespace: &str) -> Re
 async fn delete_owner(context: &AttemptContext, owner: &RemainingObject) {
     // Below a Job that is deleted in the foreground, a pod stays until its claims are gone, and
     // these stay until its kubelet has reported its end. If the kubelet is silent, neither would
-    // ever go. A Job that is gone creates no pods, so nothing is lost by not waiting for it.
-    let parameters = match owner.kind == Kind::Job && context.uses_claims() {
+    // ever go. A Job that is gone creates no pods, and those of other kinds stay at the gate, so nothing is lost
+    // by not waiting.
+    let has_claims = matches!(owner.kind, Kind::Job | Kind::Other(_)) && context.uses_claims();
+    let parameters = match has_claims || owner.may_wait_for_ever() {
         true => DeleteParams::background(),
         false => DeleteParams::foreground(),
     };

@@ -7,13 +7,14 @@ use protocol::control::AttemptState;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::super::defined::waits::Observed;
+use super::super::defined::{self, Defined};
 use super::super::departed::DepartedPod;
 use super::super::gang::{Gang, MemberRole};
 use super::super::kinds::Manifest;
 use super::super::manifests::Manifests;
 use super::super::nodes::{INTERRUPTION_INTERVAL, NodeTroubles};
 use super::super::observed::{AttemptObjects, ObservedObject};
-use super::super::ownership::retain_own_pods;
 use super::super::pod_wait::Patience;
 use super::super::pods::{group_of, has_ended, node_of, phase};
 use super::super::progress::{self, Progress};
@@ -23,6 +24,7 @@ use super::super::verdict::{Evidence, Verdict};
 use super::super::waits::{self, Wait};
 use super::context::AttemptContext;
 use super::job_progress;
+use super::lineage::own_objects;
 use super::objects::{deleted_by_others, find};
 use super::obstacles::PodObstacles;
 use super::wait_clock::WaitClock;
@@ -93,7 +95,7 @@ impl Follower<'_> {
         self.changes.borrow_and_update();
         let mut pause = settings.look_every;
         let objects = self.objects(&mut pause).await?;
-        let progress = progress::of(self.manifests, &objects);
+        let progress = self.progress(&objects);
         if let Progress::Ended(state) = &progress
             && (*state == AttemptState::Succeeded || progress::has_exceeded_deadline(&objects))
         {
@@ -132,6 +134,33 @@ impl Follower<'_> {
             Progress::Running | Progress::Starting => {}
         }
         Ok(pause.min(self.wait(&evidence).await?))
+    }
+
+    fn progress(&self, objects: &AttemptObjects) -> Progress {
+        let Some(defined) = self.manifests.defined.as_deref() else { return progress::of(self.manifests, objects) };
+        match defined::outcome::of(defined, self.manifests, objects, self.context.shared.settings.verdict_patience) {
+            Some(state) => Progress::Ended(state),
+            None if self.was_up
+                || self
+                    .waits_of_defined(defined, objects, &NodeTroubles::new())
+                    .iter()
+                    .all(|wait| self.can_skip(wait)) =>
+            {
+                Progress::Running
+            }
+            None => Progress::Starting,
+        }
+    }
+
+    /// Returns true for a wait that an attempt which was running under an earlier agent would not report.
+    fn can_skip(&self, wait: &Wait) -> bool {
+        wait.is_start_only && self.context.was_taken_over()
+    }
+
+    fn waits_of_defined(&self, defined: &Defined, objects: &AttemptObjects, nodes: &NodeTroubles) -> Vec<Wait> {
+        let is_established = self.was_up || self.context.was_taken_over();
+        let has_unconfirmed_pods = !self.unconfirmed_predecessors(objects).is_empty();
+        Observed { defined, manifests: self.manifests, objects, nodes, is_established, has_unconfirmed_pods }.waits()
     }
 
     /// Returns true if withdrawing the gang could lose work.
@@ -176,23 +205,19 @@ impl Follower<'_> {
 
     /// Returns the pods whose replacements the gate holds back.
     fn unconfirmed_predecessors(&self, objects: &AttemptObjects) -> Vec<DepartedPod> {
-        match self.gang.independent_job() {
-            Some(_) => {
-                slots::unconfirmed(objects.pods.values(), self.context.shared.seen.departed(self.context.attempt))
-            }
-            None => vec![],
+        let is_defined_job = self.manifests.defined.as_ref().is_some_and(|defined| !defined.is_serving());
+        match is_defined_job || self.gang.independent_job().is_some() {
+            true => slots::unconfirmed(objects.pods.values(), self.context.shared.seen.departed(self.context.attempt)),
+            false => vec![],
         }
     }
 
     /// Returns the attempt's objects. Requests those that no watch has reported now and then.
     async fn objects(&mut self, pause: &mut Duration) -> Result<AttemptObjects, AttemptState> {
         let (seen, attempt) = (&self.context.shared.seen, self.context.attempt);
-        let own_objects = || {
-            let mut objects = seen.objects(attempt);
-            retain_own_pods(self.manifests, &mut objects);
-            objects
-        };
-        let objects = own_objects();
+        let (context, manifests) = (self.context, self.manifests);
+        let own_objects = || context.read("reading the owners of its pods", || own_objects(context, manifests));
+        let objects = own_objects().await?;
         let unseen: Vec<&Manifest> = self.manifests.owners().filter(|m| !objects.has(m.kind, &m.name)).collect();
         if unseen.is_empty() {
             return Ok(objects);
@@ -212,7 +237,7 @@ impl Follower<'_> {
                 seen.put(attempt, thing);
             }
         }
-        Ok(own_objects())
+        own_objects().await
     }
 
     /// Reports what the attempt waits for, or that it runs. The error is the verdict on an attempt that was stuck
@@ -221,12 +246,14 @@ impl Follower<'_> {
         let context = self.context;
         let settings = &context.shared.settings;
         let independent = self.gang.independent_job();
-        let mut waits = match independent {
-            Some(rules) => {
+        let defined = self.manifests.defined.as_deref();
+        let mut waits = match (independent, defined) {
+            (Some(rules), _) => {
                 let predecessors = self.unconfirmed_predecessors(evidence.objects);
                 run_policy::waits::of(rules, self.manifests, evidence.objects, evidence.nodes, &predecessors)
             }
-            None => waits::of(self.manifests, self.gang, evidence.objects, evidence.nodes),
+            (None, Some(defined)) => self.waits_of_defined(defined, evidence.objects, evidence.nodes),
+            (None, None) => waits::of(self.manifests, self.gang, evidence.objects, evidence.nodes),
         };
         if let Some(rules) = &self.gang.job {
             run_policy::waits::allow_restarts(&mut waits, rules);
@@ -239,7 +266,7 @@ impl Follower<'_> {
             waits::limit_partial_start(&mut waits, self.gang, evidence.objects);
         }
         // An attempt that was taken over may have been running for days.
-        if self.was_up || context.was_taken_over() {
+        if defined.is_none() && (self.was_up || context.was_taken_over()) {
             match independent {
                 Some(rules) => run_policy::waits::weigh_limits(&mut waits, rules, evidence.objects, evidence.nodes),
                 None => waits::lift_needless_limits(&mut waits, self.gang, evidence.objects),

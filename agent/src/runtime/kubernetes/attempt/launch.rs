@@ -4,6 +4,7 @@
 //! record with objects missing can't tell whether they were never created, or ran and were deleted,
 //! so it never creates them.
 
+use k8s_openapi::api::core::v1::Namespace as NamespaceObject;
 use protocol::control::{AttemptState, LaunchOrder};
 use protocol::errors::FailureClass;
 use protocol::ids::Namespace;
@@ -12,10 +13,11 @@ use tokio::sync::watch;
 
 use super::super::api_client::ErrorKind;
 use super::super::failure::failed;
-use super::super::manifests::{Manifests, PodSecurity, can_follow_plan, preferred_name};
+use super::super::manifests::{Manifests, NamespaceRules, PodSecurity, can_follow_plan, preferred_name};
 use super::super::records::launch_context::LaunchContext;
 use super::super::records::{AttemptRecord, Launch};
 use super::context::AttemptContext;
+use super::serving::services;
 use super::{devices, isolation, layout, name, namespace, nodes, objects, priority, spark};
 use crate::kube::Backoff;
 use crate::runtime::tokens::AttemptTokens;
@@ -35,20 +37,13 @@ pub(super) async fn launch(
         _ => Default::default(),
     };
     let follows_plan = can_follow_plan(&order.spec, &context.shared.settings);
-    let names = if follows_plan { nodes::needed(order, &context.shared.nodes) } else { nodes::all(order) };
-    let placed = nodes::read(context, names).await?;
-    let gang_devices = devices::find(context, order, &placed).await?;
-    let mut gang_nodes =
-        nodes::of_gang(order, &placed, &gang_devices, &context.shared.settings.model_rules, &context.shared.nodes);
-    nodes::add_cordons(&mut gang_nodes, order, follows_plan, &context.shared.nodes);
-    let (guard_key, isolation) = (layout::new_guard_key(order)?, isolation::choose(context, order).await?);
-    let object_name = preferred_name(order);
-    let mut launch_context =
-        LaunchContext { spark_by, gang_devices, gang_nodes, guard_key, isolation, follows_plan, object_name };
+    let mut launch_context = LaunchContext { spark_by, follows_plan, ..LaunchContext::default() };
+    read_nodes(context, order, &mut launch_context).await?;
+    launch_context.guard_key = layout::new_guard_key(order)?;
+    launch_context.isolation = isolation::choose(context, order).await?;
+    launch_context.object_name = preferred_name(order);
     context.note_claims(&launch_context);
-    let namespace = namespace::find(context, order.key.namespace.as_str()).await?;
-    let mut rules = namespace::rules(context, order, namespace.as_ref()).await?;
-    rules.priority_classes = priority::substitutes(context, order).await?;
+    let (namespace, mut rules) = read_namespace(context, order).await?;
     let mut manifests = layout::lay_out(context, order, &launch_context, rules.clone()).await?;
     create_record(context, &AttemptRecord::of(launch, &launch_context)).await?;
     context.accept_guards(&launch_context);
@@ -79,8 +74,42 @@ pub(super) async fn launch(
         }
         tried => tried?,
     }
-    manifests.uid = objects::create(context, &manifests, tokens).await?.filter(|_| keeps_name(order, &launch_context));
+    manifests.uid = objects::create(context, &manifests, tokens).await?.filter(|_| needs_uid(order, &launch_context));
     Ok(manifests)
+}
+
+/// Finds out how pods get to an order's nodes and devices.
+pub(super) async fn read_nodes(
+    context: &AttemptContext,
+    order: &LaunchOrder,
+    launch_context: &mut LaunchContext,
+) -> Result<(), AttemptState> {
+    let (shared, follows_plan) = (&context.shared, launch_context.follows_plan);
+    let names = if follows_plan { nodes::needed(order, &shared.nodes) } else { nodes::all(order) };
+    let placed = nodes::read(context, names).await?;
+    launch_context.gang_devices = devices::find(context, order, &placed).await?;
+    launch_context.gang_nodes =
+        nodes::of_gang(order, &placed, &launch_context.gang_devices, &shared.settings.model_rules, &shared.nodes);
+    nodes::add_cordons(&mut launch_context.gang_nodes, order, follows_plan, &shared.nodes);
+    Ok(())
+}
+
+/// Returns an order's namespace, if it exists, and its rules. The error is the state with which the attempt ends.
+pub(super) async fn read_namespace(
+    context: &AttemptContext,
+    order: &LaunchOrder,
+) -> Result<(Option<NamespaceObject>, NamespaceRules), AttemptState> {
+    let name = order.key.namespace.as_str();
+    let namespace = namespace::find(context, name).await?;
+    services::check_types(&order.spec, name, namespace.as_ref())?;
+    let mut rules = namespace::rules(context, order, namespace.as_ref()).await?;
+    rules.priority_classes = priority::substitutes(context, order).await?;
+    Ok((namespace, rules))
+}
+
+/// Returns true if only its UID tells the submitted object and its pods from others.
+fn needs_uid(order: &LaunchOrder, launch_context: &LaunchContext) -> bool {
+    keeps_name(order, launch_context) || order.spec.defined_kind().is_some()
 }
 
 fn keeps_name(order: &LaunchOrder, launch_context: &LaunchContext) -> bool {
@@ -107,7 +136,7 @@ pub(super) async fn take_over(
 ) -> Result<Manifests, AttemptState> {
     context.accept_guards(launch_context);
     let mut manifests = layout::lay_out_again(context, order, launch_context)?;
-    manifests.uid = objects::check_all_exist(context, &manifests).await?.filter(|_| keeps_name(order, launch_context));
+    manifests.uid = objects::check_all_exist(context, &manifests).await?.filter(|_| needs_uid(order, launch_context));
     Ok(manifests)
 }
 

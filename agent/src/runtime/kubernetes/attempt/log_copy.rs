@@ -31,10 +31,14 @@ pub(super) async fn copy_logs(context: &AttemptContext, namespace: Option<&str>,
     if shared.log_files.is_complete(attempt).await {
         return;
     }
-    let job = shared.records.get(attempt).and_then(|record| JobWorkers::of(&record.order?));
-    let opened = match job {
+    let order = shared.records.get(attempt).and_then(|record| record.order);
+    let source = match order.as_ref().filter(|order| order.spec.defined_kind().is_some()) {
+        Some(order) => LogSource::Members { placement: &order.placement, worker: None },
+        None => LogSource::Program,
+    };
+    let opened = match order.as_ref().and_then(JobWorkers::of) {
         Some(job) => job.open_log(shared, None, ReadMode::UntilEnded).await,
-        None => KubernetesLog::open(&shared.api, namespace, attempt, LogSource::Program, ReadMode::UntilEnded).await,
+        None => KubernetesLog::open(&shared.api, namespace, attempt, source, ReadMode::UntilEnded).await,
     };
     let mut log = match opened {
         Ok(log) => log,

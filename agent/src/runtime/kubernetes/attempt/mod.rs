@@ -12,6 +12,7 @@ mod isolation;
 mod job_progress;
 mod launch;
 mod layout;
+mod lineage;
 mod log_copy;
 mod name;
 mod namespace;
@@ -22,6 +23,7 @@ mod priority;
 mod quotas;
 mod resize;
 mod scope;
+mod serving;
 mod spark;
 mod stop;
 mod token_secrets;
@@ -41,6 +43,7 @@ use super::records::{AttemptRecord, Launch, Outcome};
 use super::verdict::Verdict;
 use crate::runtime::tokens::{self, AttemptTokens};
 use context::shorten;
+use serving::report::Reporter;
 use token_secrets::TokenSecrets;
 
 pub(super) use context::AttemptContext;
@@ -95,7 +98,9 @@ pub(super) async fn run(context: AttemptContext, origin: Origin) {
     if let Some(namespace) = &scope.namespace {
         context.shared.seen.expect_namespace(context.attempt, namespace);
     }
-    if origin.order().is_some_and(|order| order.spec.features().resource_claims) {
+    context.shared.watched_kinds.send_if_modified(|kinds| scope.root.is_some_and(|root| kinds.insert(root)));
+    // A later revision may bring claims.
+    if origin.order().is_some_and(|order| order.spec.features().resource_claims || order.spec.is_serving()) {
         context.note_own_claims();
     }
     let ending = match origin {
@@ -213,15 +218,29 @@ async fn launch_and_follow(context: &AttemptContext, start: Start<'_>) -> Verdic
     };
     let gang = &manifests.gang;
     let secrets = TokenSecrets::of(context, &manifests);
-    tokio::select! {
+    let is_serving = order.spec.is_serving();
+    let mut reporter = Reporter::of(context, order, &manifests).map(Box::new);
+    let reports = async {
+        match &mut reporter {
+            Some(reporter) => Box::pin(reporter.run()).await,
+            None => std::future::pending().await,
+        }
+    };
+    let verdict = tokio::select! {
         biased;
         verdict = follow::follow(context, &manifests, gang) => verdict,
+        never = reports => match never {},
+        never = serving::revise::run(context, &manifests), if is_serving => match never {},
         never = tokens.refresh(&secrets) => match never {},
         never = gate::run(context, order, &manifests, gang) => match never {},
-        never = resize::keep_size(context), if !gang.is_sized_by_gate => match never {},
+        never = resize::keep_size(context), if !gang.is_sized_by_gate && !is_serving => match never {},
         never = job_progress::track(context, &manifests) => match never {},
         never = confirm::follow_departed(context) => match never {},
+    };
+    if let Some(reporter) = &mut reporter {
+        Box::pin(reporter.send()).await;
     }
+    verdict
 }
 
 /// Returns the grace period once the attempt is ordered to stop.

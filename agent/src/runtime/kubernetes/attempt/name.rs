@@ -5,9 +5,10 @@
 
 use kube::core::ObjectMeta;
 use protocol::control::{AttemptState, LaunchOrder};
+use protocol::errors::FailureClass;
 use tokio::time::Instant;
 
-use super::super::failure::infrastructure;
+use super::super::failure::{failed, infrastructure};
 use super::super::kinds::Manifest;
 use super::super::labels::{Owner, attempt_of, workload_of};
 use super::super::manifests::{generated_name, needed_names};
@@ -55,6 +56,13 @@ pub(super) async fn wait_or_rename(
     main: &Manifest,
 ) -> Result<Option<String>, AttemptState> {
     let Some(conflict) = find_conflict(context, order, main).await? else { return Ok(None) };
+    if order.spec.defined_kind().is_some() {
+        // Its hosts and Services are named after it, and clients look them up.
+        return Err(failed(
+            FailureClass::Capacity,
+            format!("{conflict}: it waits for that to go, or needs another name"),
+        ));
+    }
     let name = generated_name(order);
     context.read("recording its name", || context.shared.records.rename(context.attempt, &name)).await?;
     tracing::info!(attempt = %context.attempt, name, conflict, "an object gets a generated name");

@@ -68,7 +68,7 @@ async fn default_security(context: &AttemptContext) -> PodSecurity {
 
 /// Returns the resources for which the namespace has default requests, if the workload has Tidewater's.
 async fn defaulted_resources(context: &AttemptContext, order: &LaunchOrder) -> Result<Vec<String>, AttemptState> {
-    let object = order.spec.manifest.as_ref().map(|manifest| manifest.object()).unwrap_or_default();
+    let object = order.spec.pod_source().unwrap_or_default();
     let has_defaults = |template: &Value| template["metadata"]["annotations"][DEFAULT_REQUESTS_ANNOTATION].is_string();
     if !pod_templates(&object).iter().filter_map(|pointer| object.pointer(pointer)).any(has_defaults) {
         return Ok(vec![]);

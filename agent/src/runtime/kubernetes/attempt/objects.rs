@@ -26,12 +26,21 @@ use crate::runtime::tokens::AttemptTokens;
 
 /// Tries the objects and their pods as dry runs. The error is the state with which the attempt ends.
 pub(super) async fn try_all(context: &AttemptContext, manifests: &Manifests) -> Result<(), AttemptState> {
-    for manifest in manifests.companions.iter().chain(&manifests.objects).skip(1).filter(|one| !is_shared(one)) {
+    // A TrainJob is refused while its runtime does not exist.
+    let has_runtime = manifests.objects.iter().any(|one| one.kind == Kind::TrainingRuntime);
+    let needs_runtime = |one: &Manifest| has_runtime && manifests.root() == Some(one);
+    let can_be_tried = |one: &&Manifest| !is_shared(one) && !needs_runtime(one);
+    for manifest in manifests.companions.iter().chain(&manifests.objects).skip(1).filter(can_be_tried) {
         let (api, namespace) = (context.api(), manifests.namespace.as_str());
         let try_create =
             || async { dry_run(context, api.permit().await, namespace, manifest, fields(manifests)).await };
         accepted(context.retry(&cannot_create(manifest, namespace), try_create).await)?;
     }
+    try_pods(context, manifests).await
+}
+
+/// Tries only the pods.
+pub(super) async fn try_pods(context: &AttemptContext, manifests: &Manifests) -> Result<(), AttemptState> {
     for pod in &manifests.samples {
         try_pod(context, manifests, pod).await?;
     }
@@ -132,7 +141,7 @@ fn use_existing_service(manifest: &Manifest, found: &DynamicObject) -> Result<()
 }
 
 /// Creates an object and returns its UID.
-async fn create_one(
+pub(super) async fn create_one(
     context: &AttemptContext,
     manifests: &Manifests,
     manifest: &Manifest,

@@ -22,7 +22,7 @@ pub(super) async fn substitutes(
     context: &AttemptContext,
     order: &LaunchOrder,
 ) -> Result<ClassSubstitutes, AttemptState> {
-    let named = order.spec.manifest.as_ref().map(|manifest| priority_classes(&manifest.object())).unwrap_or_default();
+    let named = priority_classes(&order.spec);
     let mut substitutes = ClassSubstitutes::new();
     if named.is_empty() {
         return Ok(substitutes);

@@ -326,5 +326,9 @@ pub(super) async fn report(context: &AttemptContext, gone: Vec<(GroupName, u32)>
     }
     let state = context.handle.state.borrow().clone();
     // If nobody receives the report, it comes again.
-    let _ = context.shared.events.send(RuntimeEvent { attempt: context.attempt, state, gone, sized, job: None }).await;
+    let _ = context
+        .shared
+        .events
+        .send(RuntimeEvent { attempt: context.attempt, state, gone, sized, job: None, object: None })
+        .await;
 }

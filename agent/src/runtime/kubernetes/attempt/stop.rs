@@ -89,7 +89,11 @@ async fn delete_members(
     // Jobs come after their pods, because a kubelet keeps the grace period of the first deletion.
     // The Jobs of a failed attempt stay while a late request could create them again.
     let keeps_jobs = outcome.late && outcome.state != AttemptState::Stopped;
-    if !keeps_jobs && !by_group.is_empty() && order.spec.framework() == Ok(Framework::Batch) {
+    if !keeps_jobs
+        && !by_group.is_empty()
+        && order.spec.framework() == Ok(Framework::Batch)
+        && order.spec.defined_kind().is_none()
+    {
         delete_jobs(context, namespace).await?;
     }
     Ok(by_group.into_values().flatten().collect())

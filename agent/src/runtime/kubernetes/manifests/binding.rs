@@ -2,7 +2,8 @@
 
 use protocol::control::GroupPlacement;
 use protocol::ids::NodeName;
-use protocol::workload::{WorkloadSpec, pod_templates};
+use protocol::kinds::KindSpec;
+use protocol::workload::{NativeManifest, WorkloadSpec, pod_templates};
 use serde_json::{Value, json};
 
 use super::super::labels::{CAPACITY_GATE, PINNED_NODE};
@@ -11,13 +12,6 @@ use super::fields::{list, map, remove};
 use super::layout::Layout;
 
 const DEFAULT_SCHEDULER: &str = "default-scheduler";
-/// The fields outside pod templates with which a manifest chooses a scheduler.
-const SCHEDULER_FIELDS: [&str; 4] = [
-    "/metadata/labels/ray.io~1scheduler-name",
-    "/spec/batchScheduler",
-    "/spec/driver/schedulerName",
-    "/spec/executor/schedulerName",
-];
 
 /// Returns true if each pod of a workload is to get its planned node. That takes a plan that the scheduler will accept.
 pub(in crate::runtime::kubernetes) fn can_follow_plan(spec: &WorkloadSpec, settings: &KubernetesSettings) -> bool {
@@ -37,9 +31,11 @@ fn is_other_scheduler(name: &str) -> bool {
 }
 
 fn is_scheduled_by_others(spec: &WorkloadSpec) -> bool {
-    let object = spec.manifest.as_ref().map(|manifest| manifest.object()).unwrap_or_default();
+    let object = spec.pod_source().unwrap_or_default();
     let of_pods = pod_templates(&object).into_iter().map(|template| format!("{template}/spec/schedulerName"));
-    let fields = of_pods.chain(SCHEDULER_FIELDS.map(str::to_owned));
+    let of_kind =
+        spec.manifest.as_ref().and_then(NativeManifest::kind).map(|kind| KindSpec::texts(&kind.schedulers, &object));
+    let fields = of_pods.chain(of_kind.into_iter().flatten().map(|(pointer, _)| pointer));
     let given = object["spec"]["sparkConf"].as_object().into_iter().flatten();
     let given = given.filter_map(|(key, value)| Some((key, value.as_str()?)));
     let own = spec.spark.iter().flat_map(|spark| &spark.conf).map(|(key, value)| (key, value.as_str()));
@@ -71,10 +67,15 @@ impl Layout<'_> {
             self.gang.gets_later_pods(placement.group.as_str()) && !self.settings.requires_planned_nodes(spec);
         match &placement.nodes[..] {
             _ if !self.follows_plan => Binding::Loose,
-            _ if self.gang.independent_job().is_some() => Binding::Gate,
+            _ if self.has_replacements() => Binding::Gate,
             [only] if !may_move && !self.is_elastic(placement) => Binding::Template(&only.node),
             _ => Binding::Gate,
         }
+    }
+
+    /// Returns true if a controller may create pods at any time, of which only the gate limits the number.
+    fn has_replacements(&self) -> bool {
+        self.gang.independent_job().is_some() || self.order.spec.defined_kind().is_some_and(|kind| !kind.is_pod())
     }
 
     pub(super) fn is_elastic(&self, placement: &GroupPlacement) -> bool {
@@ -90,8 +91,10 @@ impl Layout<'_> {
             remove(annotations, &[PINNED_NODE]);
         }
         // A replacement has to wait for its predecessor, even if its pod is not pinned.
-        let has_replacements = self.gang.independent_job().is_some();
-        if binding == Binding::Gate || has_replacements || (self.gang.is_sized_by_gate && self.is_elastic(placement)) {
+        if binding == Binding::Gate
+            || self.has_replacements()
+            || (self.gang.is_sized_by_gate && self.is_elastic(placement))
+        {
             let gates = list(&mut template["spec"]["schedulingGates"]);
             gates.retain(|gate| gate["name"] != CAPACITY_GATE);
             gates.push(json!({"name": CAPACITY_GATE}));

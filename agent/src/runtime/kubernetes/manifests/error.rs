@@ -14,6 +14,9 @@ pub enum ManifestError {
         /// The missing field.
         field: &'static str,
     },
+    /// The manifest does not match the definition with which it was admitted.
+    #[error("its manifest can't be read: {0}")]
+    Definition(protocol::workload::SpecError),
     /// The placement lacks a group.
     #[error("the placement has no group {0}; this is an error of the coordinator")]
     NoPlacement(String),

@@ -28,8 +28,9 @@ impl Layout<'_> {
         if workload.stated_grace_period(&placement.group).is_some() || spec["terminationGracePeriodSeconds"].is_null() {
             spec["terminationGracePeriodSeconds"] = json!(grace_seconds(workload.grace_period_of(&placement.group).0));
         }
-        // Such a pod sees the processes of the whole machine, which the hook must never signal.
-        if spec["hostPID"] == true {
+        // With `hostPID` a pod sees the processes of the whole machine, which the hook must never signal. Servers shut
+        // down in their own order, often on a signal of their image's choice.
+        if spec["hostPID"] == true || workload.is_serving() {
             return;
         }
         let is_unguarded_batch = workload.fence().is_none() && workload.framework() == Ok(Framework::Batch);

@@ -8,6 +8,7 @@ use protocol::ids::GroupName;
 use protocol::workload::Framework;
 use serde_json::{Value, json};
 
+use super::super::defined::Defined;
 use super::super::gang::Gang;
 use super::super::kinds::{Kind, Manifest};
 use super::super::records::launch_context::{GangDevices, GangNodes, Isolation, SparkSubmitter};
@@ -88,6 +89,8 @@ pub struct Manifests {
     pub operator_driver: Option<String>,
     /// The UID of the submitted object once it exists, if its name is not unique to the attempt.
     pub uid: Option<String>,
+    /// The definition of its kind, unless a framework follows the attempt.
+    pub(in crate::runtime::kubernetes) defined: Option<Box<Defined>>,
 }
 
 impl Manifests {
@@ -106,7 +109,15 @@ impl Manifests {
     /// Returns the objects whose status shows the attempt's progress. A pod among them is Spark's
     /// driver.
     pub fn owners(&self) -> impl Iterator<Item = &Manifest> {
-        self.objects.iter().filter(|m| m.kind == Kind::Pod || Kind::OWNERS.contains(&m.kind))
+        let root = self.root().map(|root| root.kind);
+        self.objects
+            .iter()
+            .filter(move |m| m.kind == Kind::Pod || Kind::OWNERS.contains(&m.kind) || Some(m.kind) == root)
+    }
+
+    /// Returns the submitted object, if a definition describes its kind.
+    pub fn root(&self) -> Option<&Manifest> {
+        self.objects.last().filter(|_| self.defined.is_some())
     }
 
     /// Returns [`Self::uid`] if this is the submitted object.

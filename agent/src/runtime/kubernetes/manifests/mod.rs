@@ -17,6 +17,7 @@ mod overlay;
 mod pod;
 mod ray;
 mod resized_cluster;
+mod revised;
 mod spark;
 #[cfg(test)]
 mod tests;
@@ -38,9 +39,12 @@ pub(super) use binding::can_follow_plan;
 pub use error::ManifestError;
 pub(super) use grace::grace_seconds;
 pub use layout::{Guard, Manifests, NamespaceRules, PodSecurity};
-pub(super) use native::{ClassSubstitutes, generated_name, needed_names, preferred_name, priority_classes};
+pub(super) use native::{
+    ClassSubstitutes, generated_name, needed_names, preferred_name, priority_classes, revision_mark,
+};
 pub(super) use nodes::{PREFERRED, REQUIRED, narrowed, node_term, without_nodes};
 pub(super) use resized_cluster::{pods_named_for_deletion, resized_cluster};
+pub(super) use revised::{revised, with_counts_of};
 pub(super) use spark::DRIVER_CONTAINER;
 pub(super) use tokens::{KEY as TOKEN_KEY, RAY_TOKEN, token_secret};
 
@@ -94,6 +98,7 @@ impl Manifests {
             companions: layout.companions(),
             operator_driver: objects.last().and_then(native::operator_driver),
             uid: None,
+            defined: native::defined_of(&order.spec),
             objects: layout.claim_templates().chain(layout.network_policy(framework)).chain(objects).collect(),
             members: members.collect(),
             guards: guards.collect(),

@@ -95,7 +95,8 @@ impl Layout<'_> {
         let mut affinity = json!({"nodeAffinity": {}});
         let nodes = placement.nodes.iter().map(|share| &share.node);
         let binding = self.binding(placement);
-        let terms: Vec<Value> = if binding == Binding::Gate && !self.gang.gets_later_pods(placement.group.as_str()) {
+        let may_move = self.gang.gets_later_pods(placement.group.as_str()) && !self.order.spec.is_serving();
+        let terms: Vec<Value> = if binding == Binding::Gate && !may_move {
             // The gate pins every one of these pods.
             vec![]
         } else if matches!(binding, Binding::Template(_)) || self.settings.requires_planned_nodes(&self.order.spec) {
@@ -207,10 +208,11 @@ impl Layout<'_> {
     }
 
     /// Returns true if the job has GPUs, or if the planner may choose nodes for a group that are tainted for them.
-    /// The later nodes of an elastic group are unknown, and its template can't be changed.
+    /// The later nodes of an elastic or serving group are unknown, and its template can't be changed.
     fn may_use_gpu_nodes(&self, placement: &GroupPlacement) -> bool {
         self.order.placement.iter().any(|group| group.each.gpu_milli > 0)
             || self.is_elastic(placement)
+            || self.order.spec.is_serving()
             || !self.nodes.get(&placement.group).is_some_and(|nodes| nodes.lacks_gpu_taint)
     }
 }

@@ -8,7 +8,7 @@
 
 use protocol::control::GroupPlacement;
 use protocol::kubernetes::is_other_accelerator;
-use protocol::workload::MAX_RAY_JOB_NAME;
+use protocol::workload::Framework;
 use serde_json::{Value, json};
 
 use super::super::kinds::{Kind, Manifest};
@@ -41,7 +41,7 @@ pub(super) fn objects(layout: &Layout<'_>) -> Result<FrameworkObjects, ManifestE
     let order = layout.order;
     let spec = order.spec.ray.as_ref().ok_or_else(|| ManifestError::NoPlacement("ray".into()))?;
     let image = spec.image.as_deref().ok_or(ManifestError::NoImage { field: "spec.ray.image" })?;
-    let job = name(order, "", MAX_RAY_JOB_NAME);
+    let job = name(order, "", Framework::Ray.kind().max_name_length as usize);
     let head = layout.placement("head")?;
     let mut template = layout.template(head, Container::of_image("ray-head", image, "head", &RAY_COMMAND))?;
     let source = json!({"configMap": {"name": job}});

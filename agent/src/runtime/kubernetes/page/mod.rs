@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::Api;
 use kube::api::Portforwarder;
 use protocol::control::AttemptState;
-use protocol::ids::AttemptId;
+use protocol::ids::{AttemptId, GroupName};
 use protocol::workload::{Framework, WorkloadSpec};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 
@@ -40,7 +40,12 @@ pub(super) async fn open(shared: &Shared, attempt: AttemptId) -> Result<Page, Pa
     let order = record.order.ok_or(PageError::NoAttempt)?;
     let PageServer { name: whose, group, port } = server(&order.spec)?;
     let objects = shared.seen.objects(attempt);
-    let Some(pod) = objects.pods.values().find(|pod| serves(pod, group)) else {
+    // The head of a RayService that was changed is in a group of another name.
+    let renamed = GroupName::new(group)
+        .ok()
+        .zip(order.spec.manifest.as_ref())
+        .map(|(name, own)| own.group_name(&name).to_string());
+    let Some(pod) = objects.pods.values().find(|pod| serves(pod, renamed.as_deref().unwrap_or(group))) else {
         let missing = match state {
             AttemptState::Starting { waiting_for } => format!("the attempt waits for {waiting_for}"),
             _ => format!("no {group} pod runs"),
@@ -68,7 +73,7 @@ struct PageServer {
 }
 
 fn server(spec: &WorkloadSpec) -> Result<PageServer, PageError> {
-    let framework = spec.framework().map_err(|error| PageError::Record(error.to_string()))?;
+    let framework = spec.framework_of_page().map_err(|error| PageError::Record(error.to_string()))?;
     let name = name_of(framework)?;
     Ok(match framework {
         Framework::Spark => PageServer { name, group: "driver", port: spark_port(spec).unwrap_or(SPARK_PORT) },

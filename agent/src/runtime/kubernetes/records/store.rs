@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Api;
 use kube::api::DeleteParams;
+use protocol::control::LaunchOrder;
 use protocol::ids::{AttemptId, ClusterName};
 
 use super::super::api_client::request_limit::RequestPermit;
@@ -273,6 +274,25 @@ impl RecordStore {
             changes
         };
         Ok(self.change(attempt, change).await?.filter(is_live))
+    }
+
+    /// Gives a serving attempt a new order and its size. Returns false if the attempt is ending.
+    pub(in crate::runtime::kubernetes) async fn reorder(
+        &self,
+        attempt: AttemptId,
+        order: &LaunchOrder,
+        size: &AttemptSize,
+    ) -> Result<bool, RequestError> {
+        let is_live = |record: &AttemptRecord| record.outcome.is_none() && record.order.is_some();
+        let change = |record: &mut AttemptRecord| {
+            let size = Some(AttemptSize::after_order(size.clone(), record.size.as_ref()));
+            let changes = is_live(record) && (record.size != size || record.order.as_ref() != Some(order));
+            if changes {
+                (record.order, record.size) = (Some(order.clone()), size);
+            }
+            changes
+        };
+        Ok(self.change(attempt, change).await?.as_ref().is_some_and(is_live))
     }
 
     /// Records the outcome of an attempt, with a new record if it has none. Returns the recorded

@@ -115,6 +115,12 @@ impl ApiServer {
         if query.contains("watch=true") {
             return std::future::pending().await;
         }
+        // It serves no kinds of operators.
+        match head.uri.path() {
+            "/apis" => return told(200, &json!({"groups": []})),
+            path if path.ends_with("/selfsubjectrulesreviews") => return told(201, &json!({"spec": {}})),
+            _ => {}
+        }
         let body = body.collect_bytes().await.unwrap();
         let object = || serde_json::from_slice::<Value>(&body).unwrap();
         let place = RequestTarget::of(head.uri.path());

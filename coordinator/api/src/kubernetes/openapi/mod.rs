@@ -4,14 +4,15 @@ mod protobuf;
 mod schema;
 
 use axum::Json;
-use axum::http::{HeaderMap, header};
+use axum::http::{HeaderMap, Uri, header};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Map, Value, json};
 
 use super::call::text;
 use super::discovery::{api_versions, is_offered};
-use super::kinds::{KINDS, Kind, Verb, group_and_version, root};
+use super::kinds::{ADDED, KINDS, Kind, Verb, all_kinds, group_and_version, root};
 use crate::Api;
+use crate::errors::ApiError;
 use crate::routes::{Needs, Routes};
 pub use schema::{Schemas, any_schemas, schemas_of};
 
@@ -29,42 +30,51 @@ pub fn routes(routes: Routes) -> Routes {
     let action = ("get", "discovery");
     let routes =
         routes.on("GET /openapi/v2", action, Needs::SignIn, v2).on("GET /openapi/v3", action, Needs::SignIn, v3_index);
-    described().fold(routes, |routes, api_version| {
-        routes.on(&format!("GET /openapi/v3{}", root(api_version)), action, Needs::SignIn, move || async move {
-            Json(v3(api_version))
-        })
-    })
+    let kinds = [&KINDS[..], &[&*ADDED]].concat();
+    let requests = described(&kinds).map(|api_version| format!("GET /openapi/v3{}", root(api_version)));
+    routes.on_all(requests, action, Needs::SignIn, v3_part)
 }
 
-/// Returns each `apiVersion` that has kinds.
-fn described() -> impl Iterator<Item = &'static str> {
-    api_versions().into_iter().filter(|api_version| KINDS.iter().any(|kind| kind.api_version == *api_version))
+/// Returns each `apiVersion` of these kinds.
+fn described<'a>(kinds: &'a [&'static Kind]) -> impl Iterator<Item = &'static str> + 'a {
+    api_versions(kinds).into_iter().filter(|api_version| kinds.iter().any(|kind| kind.api_version == *api_version))
 }
 
 fn info() -> Value {
     json!({"title": "Tidewater", "version": env!("CARGO_PKG_VERSION")})
 }
 
-async fn v2(api: Api, headers: HeaderMap) -> Response {
-    let (paths, definitions) = describe(KINDS.iter().filter(|kind| is_offered(&api, kind.api_version)), Version::V2);
+async fn v2(api: Api, headers: HeaderMap) -> Result<Response, ApiError> {
+    let kinds = all_kinds(&api).await?.into_iter().filter(|kind| is_offered(&api, kind.api_version));
+    let (paths, definitions) = describe(kinds, Version::V2);
     let document = json!({"swagger": "2.0", "info": info(), "paths": paths, "definitions": definitions});
-    match text(&headers, header::ACCEPT).contains("protobuf") {
+    Ok(match text(&headers, header::ACCEPT).contains("protobuf") {
         true => ([(header::CONTENT_TYPE, PROTOBUF)], protobuf::document(&document)).into_response(),
         false => Json(document).into_response(),
+    })
+}
+
+async fn v3_index(api: Api) -> Result<Json<Value>, ApiError> {
+    let kinds = all_kinds(&api).await?;
+    let paths = described(&kinds).filter(|api_version| is_offered(&api, api_version)).map(|api_version| {
+        // Clients cache a document for as long as its URL stays the same.
+        let (root, hash) = (root(api_version), crc32fast::hash(v3(&kinds, api_version).to_string().as_bytes()));
+        (root[1..].to_owned(), json!({"serverRelativeURL": format!("/openapi/v3{root}?hash={hash:08X}")}))
+    });
+    Ok(Json(json!({"paths": paths.collect::<Map<_, _>>()})))
+}
+
+async fn v3_part(api: Api, uri: Uri) -> Result<Json<Value>, ApiError> {
+    let kinds = all_kinds(&api).await?;
+    let named = described(&kinds).find(|one| uri.path().strip_prefix("/openapi/v3") == Some(&root(one)));
+    match named {
+        Some(api_version) => Ok(Json(v3(&kinds, api_version))),
+        None => Err(crate::unknown_path(uri).await),
     }
 }
 
-async fn v3_index(api: Api) -> Json<Value> {
-    let paths = described().filter(|api_version| is_offered(&api, api_version)).map(|api_version| {
-        // Clients cache a document for as long as its URL stays the same.
-        let (root, hash) = (root(api_version), crc32fast::hash(v3(api_version).to_string().as_bytes()));
-        (root[1..].to_owned(), json!({"serverRelativeURL": format!("/openapi/v3{root}?hash={hash:08X}")}))
-    });
-    Json(json!({"paths": paths.collect::<Map<_, _>>()}))
-}
-
-fn v3(api_version: &str) -> Value {
-    let (paths, schemas) = describe(KINDS.iter().filter(|kind| kind.api_version == api_version), Version::V3);
+fn v3(kinds: &[&Kind], api_version: &str) -> Value {
+    let (paths, schemas) = describe(kinds.iter().copied().filter(|kind| kind.api_version == api_version), Version::V3);
     json!({"openapi": "3.0.0", "info": info(), "paths": paths, "components": {"schemas": schemas}})
 }
 
@@ -78,7 +88,7 @@ fn describe<'a>(kinds: impl Iterator<Item = &'a Kind>, version: Version) -> (Val
         let name = format!("{domain}.{own_version}.{}", kind.name);
         schemas[&name] = schema::of_kind(kind, version == Version::V2);
         schemas[&name]["x-kubernetes-group-version-kind"] = json!([id]);
-        for verb in kind.verbs.iter().copied().filter(|verb| *verb != Verb::GetLog) {
+        for verb in kind.verbs.iter().copied().filter(|verb| matches!(verb.subresource(), None | Some("status"))) {
             let (path, method) = (kind.path(verb), verb.method().as_str().to_lowercase());
             let mut operation = operation(verb, &path, &name, version);
             operation["operationId"] = json!(format!("{verb:?}.{name}"));
@@ -96,13 +106,15 @@ fn operation(verb: Verb, path: &str, schema: &str, version: Version) -> Value {
         Verb::List | Verb::ListAll => {
             (&["labelSelector", "fieldSelector", "limit", "continue", "watch", "resourceVersion"], &[])
         }
-        Verb::Create | Verb::Update | Verb::UpdateStatus => {
+        Verb::Create | Verb::Update | Verb::UpdateStatus | Verb::UpdateScale => {
             (&["dryRun", "fieldManager", "fieldValidation"], &["application/json"])
         }
-        Verb::Patch | Verb::PatchStatus => (&["dryRun", "fieldManager", "fieldValidation", "force"], &PATCH_TYPES),
+        Verb::Patch | Verb::PatchStatus | Verb::PatchScale => {
+            (&["dryRun", "fieldManager", "fieldValidation", "force"], &PATCH_TYPES)
+        }
         Verb::Delete => (&["dryRun"], &[]),
         Verb::DeleteCollection => (&["dryRun", "labelSelector", "fieldSelector"], &[]),
-        Verb::Get | Verb::GetStatus | Verb::GetLog => (&[], &[]),
+        Verb::Get | Verb::GetStatus | Verb::GetLog | Verb::GetScale => (&[], &[]),
     };
     let in_path =
         path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}')).map(|name| (name, "path"));

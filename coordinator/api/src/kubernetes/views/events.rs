@@ -3,20 +3,20 @@
 use engine::lifecycle::Phase;
 use protocol::api::API_VERSION;
 use protocol::ids::Uid;
-use protocol::workload::{ScheduledKind, native_kind};
+use protocol::workload::ScheduledKind;
 use serde_json::{Value, json};
 
-use super::super::kinds::KINDS;
 use super::super::object::in_seconds;
 use crate::objects::WorkloadCopy;
 
 /// Returns the events. They are about the workload's native object if the client has asked for that kind.
 pub(super) fn objects(copy: &WorkloadCopy, wanted_kind: Option<&str>) -> Vec<Value> {
     let (workload, status) = (&copy.workload, copy.status());
-    let scheduled = ScheduledKind::of(&workload.spec).map(|scheduled| scheduled.kind);
-    let native = scheduled.or_else(|| workload.spec.manifest.as_ref().map(|_| native_kind(status.framework)));
-    let native = KINDS.iter().find(|kind| Some(kind.name) == native && native == wanted_kind);
-    let (api_version, kind) = native.map_or((API_VERSION, "Workload"), |kind| (kind.api_version, kind.name));
+    let scheduled = ScheduledKind::of(&workload.spec).map(|scheduled| (scheduled.api_version, scheduled.kind));
+    let native =
+        scheduled.or_else(|| workload.spec.manifest.as_ref()?.kind().map(|own| (&*own.api_version, &*own.kind)));
+    let (api_version, kind) =
+        native.filter(|(_, kind)| Some(*kind) == wanted_kind).unwrap_or((API_VERSION, "Workload"));
     let (name, namespace) = (&workload.key.name, &workload.key.namespace);
     let event = |id: u64, at: &str, is_warning: bool, reason: &str, message: &str| {
         json!({

@@ -1,5 +1,6 @@
 //! The objects that a workload appears as.
 
+mod defined;
 mod events;
 mod job;
 mod members;
@@ -10,27 +11,28 @@ mod scheduled;
 use engine::lifecycle::Phase;
 use protocol::api::{API_VERSION, Metadata, WorkloadStatus};
 use protocol::ids::{LogIndex, UnixMs};
-use protocol::workload::{Framework, ScheduledKind};
+use protocol::kinds::{KindSpec, built_in_kind};
+use protocol::workload::ScheduledKind;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::kinds::Kind;
 use super::object::{Object, to_json};
 use super::selector::Selector;
 use crate::objects::WorkloadCopy;
+pub use defined::PHASE_FIELD;
 pub use job::job_phase;
 pub use members::index_count;
 pub use native::job_selector;
-pub use pods::{WORKLOAD_LABEL, member_of};
+pub use pods::{WORKLOAD_LABEL, cluster_of_pod, is_bare_pod, member_of};
 pub use scheduled::suspend_word;
 
 /// The way in which objects are made from a workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Projection {
     Workload,
-    /// The manifest that it was submitted as, if that is of this framework.
-    Native(Framework),
+    /// The manifest that it was submitted as, if that is of this kind.
+    Native(&'static KindSpec),
     /// The object of this kind that a schedule stands for.
     Scheduled(&'static ScheduledKind),
     Pods,
@@ -38,21 +40,29 @@ pub enum Projection {
 }
 
 impl Projection {
-    /// Returns a workload's objects of a kind, whether or not the selector matches them.
-    pub(super) fn objects(self, kind: &Kind, copy: &WorkloadCopy, selector: &Selector) -> Vec<Value> {
+    /// Returns the definition of the manifests that are submitted as its objects.
+    pub(super) fn definition(self) -> Option<&'static KindSpec> {
+        match self {
+            Self::Native(definition) => Some(definition),
+            Self::Pods => built_in_kind("Pod").map(|definition| &**definition),
+            Self::Workload | Self::Scheduled(_) | Self::Events => None,
+        }
+    }
+
+    /// Returns a workload's objects, whether or not the selector matches them.
+    pub(super) fn objects(self, copy: &WorkloadCopy, selector: &Selector) -> Vec<Value> {
         match self {
             Self::Workload => vec![to_json(&workload_object(copy, None))],
-            Self::Native(framework) => native::object(kind, framework, copy)
-                .map(|object| super::controls::show_hold(object, &copy.workload))
-                .into_iter()
-                .collect(),
+            Self::Pods if !is_bare_pod(&copy.workload) => pods::objects(copy),
+            Self::Native(_) | Self::Pods => {
+                Vec::from_iter(self.definition().and_then(|kind| native::object(kind, copy)))
+            }
             Self::Scheduled(scheduled) => Vec::from_iter(scheduled::object(scheduled, copy)),
-            Self::Pods => pods::objects(copy),
             Self::Events => events::objects(copy, selector.required(false, "involvedObject.kind")),
         }
     }
 
-    /// Returns the name of the workload that an object of this name would belong to.
+    /// Returns the name of the workload that an object of this name would belong to, unless it is a bare Pod.
     pub(super) fn workload_name(self, name: &str) -> &str {
         match self {
             Self::Workload | Self::Native(_) | Self::Scheduled(_) => name,

@@ -1,39 +1,44 @@
-//! Workloads as the `Job`, `RayJob` or `SparkApplication` that was submitted, with the status of that kind.
+//! Workloads as the object that was submitted, with the status of its kind.
 
 use engine::lifecycle::Phase;
 use engine::state::Workload;
 use protocol::control::AttemptState;
+use protocol::kinds::{Hook, KindSpec};
 use protocol::nesting::shown;
 use protocol::progress::JobVerdict;
 use protocol::workload::{Framework, without_server};
 use serde_json::{Value, json};
 
-use super::super::kinds::Kind;
+use super::super::controls::show_hold;
 use super::super::object::{Object, to_json};
 use super::super::patch::remove_nulls;
-use super::{WORKLOAD_LABEL, job, metadata, timestamp};
+use super::{WORKLOAD_LABEL, defined, job, metadata, timestamp};
 use crate::objects::WorkloadCopy;
 
-pub(super) fn object(kind: &Kind, framework: Framework, copy: &WorkloadCopy) -> Option<Value> {
+pub(super) fn object(kind: &'static KindSpec, copy: &WorkloadCopy) -> Option<Value> {
     // A task has its parent's manifest, but only the parent is that object. A schedule has that of its runs.
     let workload = Some(&copy.workload).filter(|workload| workload.task.is_none() && workload.runs.is_none())?;
-    let manifest = workload.spec.manifest.as_ref().filter(|_| workload.spec.framework() == Ok(framework))?;
+    let manifest = workload.spec.manifest.as_ref()?;
+    let own = manifest.kind().filter(|own| own.kind == kind.kind && own.api_version == kind.api_version)?;
     let message = copy.status().message;
+    let framework = own.hook.and_then(Hook::framework);
     let mut status = match framework {
-        Framework::Batch => job::status(workload, &message),
-        Framework::Ray => ray_status(workload, &message),
-        Framework::Spark => spark_status(workload, &message),
+        Some(Framework::Batch) => job::status(workload, &message),
+        Some(Framework::Ray) => ray_status(workload, &message),
+        Some(Framework::Spark) => spark_status(workload, &message),
+        None => defined::status(own, copy, &message),
     };
     remove_nulls(&mut status);
     let (client, spec) = (workload.metadata.as_deref(), || Some(shown(manifest.object())["spec"].take()));
-    let mut object = to_json(&Object::new((kind.api_version, kind.name), metadata(copy), client, spec, Some(status)));
+    let mut object = to_json(&Object::new((&kind.api_version, &kind.kind), metadata(copy), client, spec, Some(status)));
     if let (None, Value::Object(metadata)) = (client, &mut object["metadata"]) {
         metadata.extend(without_server(&shown(manifest.object())["metadata"]));
     }
-    if let (Framework::Batch, Value::Object(spec)) = (framework, &mut object["spec"]) {
+    if let (Some(Framework::Batch), Value::Object(spec)) = (framework, &mut object["spec"]) {
         spec.entry("selector").or_insert_with(|| job_selector(workload.key.name.as_str()));
     }
-    Some(object)
+    own.add_defaults(&mut object);
+    Some(show_hold(object, own, workload))
 }
 
 /// Returns the selector by which `kubectl logs job/NAME` finds a Job's pods.

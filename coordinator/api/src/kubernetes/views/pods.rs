@@ -4,7 +4,8 @@ use engine::state::{Attempt, Workload};
 use protocol::api::API_VERSION;
 use protocol::control::AttemptState;
 use protocol::ids::Uid;
-use protocol::workload::Framework;
+use protocol::kinds::KindSpec;
+use protocol::workload::NativeManifest;
 use serde_json::{Value, json};
 
 use super::super::patch::remove_nulls;
@@ -23,6 +24,18 @@ pub fn member_of(name: &str) -> Option<(&str, u32)> {
     Some((workload, number.parse().ok()?))
 }
 
+/// Returns true for a workload that was submitted as a Pod. It is shown as that.
+pub fn is_bare_pod(workload: &Workload) -> bool {
+    let is_single = workload.task.is_none() && workload.runs.is_none() && workload.spec.array.is_none();
+    is_single && workload.spec.defined_kind().is_some_and(KindSpec::is_pod)
+}
+
+/// Returns the cluster of a member or a bare Pod.
+pub fn cluster_of_pod(pod: &Value) -> &str {
+    let of_bare = pod["status"]["tidewater"]["cluster"].as_str();
+    of_bare.or(pod["metadata"]["labels"]["tidewater.dev/cluster"].as_str()).unwrap_or_default()
+}
+
 pub(super) fn objects(copy: &WorkloadCopy) -> Vec<Value> {
     let workload = &copy.workload;
     let Some(attempt) = workload.attempts.last() else { return vec![] };
@@ -35,11 +48,15 @@ fn pod(workload: &Workload, attempt: &Attempt, member: &Member<'_>) -> Value {
     let (name, owner_uid) =
         workload.task.as_ref().map_or((&workload.key.name, workload.uid), |task| (&task.parent, task.parent_uid));
     let mut labels = json!(workload.metadata.as_ref().map(|metadata| metadata.labels.clone()).unwrap_or_default());
+    // `kubectl logs deployment/NAME` finds pods by the object's own selector.
+    if let Some(of_template) = spec.defined_kind().and_then(|_| spec.labels_of(&group.group)) {
+        of_template.iter().for_each(|label| labels[&label.0] = json!(label.1));
+    }
     labels[WORKLOAD_LABEL] = json!(name);
     labels["tidewater.dev/group"] = json!(group.group);
     labels["tidewater.dev/cluster"] = json!(attempt.cluster);
-    if spec.manifest.is_some() && spec.framework() == Ok(Framework::Batch) {
-        (labels["job-name"], labels["batch.kubernetes.io/job-name"]) = (json!(name), json!(name));
+    for label in spec.manifest.as_ref().and_then(NativeManifest::kind).iter().flat_map(|kind| &kind.name_labels) {
+        labels[label] = json!(name);
     }
     if let Some(index) = index_count(workload).map(|_| member.number).or(workload.task.as_ref().map(|task| task.index))
     {

@@ -169,6 +169,7 @@ impl Run<'_> {
             landed: vec![],
             at: UnixMs(self.now),
             progress: None,
+            object: None,
         };
         self.apply(Command::Report { cluster, report })?;
         Ok(())

@@ -1,6 +1,6 @@
 {{- if .Values.agent.enabled }}
 # What the agent must not do, although rights can't exclude it: run jobs in the namespaces of a
-# control plane, whose keys and service accounts a job there could use, and change the Secrets of
+# control plane, whose keys and service accounts a job there could use, and change the objects of
 # others. The API server enforces it, so it holds even for someone with the agent's token. The names
 # of the agent's service account and of Tidewater's namespaces are part of the expressions: a
 # kustomization that changes them has to patch these too.
@@ -21,13 +21,13 @@ spec:
           - jobs
           - networkpolicies
           - pods
-          - rayclusters
           - rayjobs
           - resourceclaimtemplates
           - secrets
           - services
           - sparkapplications
         scope: Namespaced
+      {{- include "tidewater.definedKinds" "[CREATE, UPDATE]" | nindent 6 }}
   matchConditions:
     - name: is-the-agent
       expression: request.userInfo.username == 'system:serviceaccount:{{ .Release.Namespace }}:agent'
@@ -51,6 +51,36 @@ metadata:
     {{- include "tidewater.labels" (list . "agent") | nindent 4 }}
 spec:
   policyName: tidewater-agent-namespaces
+  validationActions: [Deny]
+---
+# Without this, the agent could replace the pods of any Deployment with its own.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: tidewater-agent-objects
+  labels:
+    {{- include "tidewater.labels" (list . "agent") | nindent 4 }}
+spec:
+  matchConstraints:
+    resourceRules:
+      {{- include "tidewater.definedKinds" "[CREATE, DELETE, UPDATE]" | nindent 6 }}
+  matchConditions:
+    - name: is-the-agent
+      expression: request.userInfo.username == 'system:serviceaccount:{{ .Release.Namespace }}:agent'
+  validations:
+    - expression: >-
+        [object, oldObject].all(one, one == null || one.metadata.?labels[?'tidewater.dev/attempt'].hasValue())
+      message: the agent may only create, change and delete the objects of its attempts
+      reason: Forbidden
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: tidewater-agent-objects
+  labels:
+    {{- include "tidewater.labels" (list . "agent") | nindent 4 }}
+spec:
+  policyName: tidewater-agent-objects
   validationActions: [Deny]
 ---
 apiVersion: admissionregistration.k8s.io/v1

@@ -2,8 +2,8 @@
 //! mistakes only after the job has waited in the queue, and never sees the fields that the coordinator carries out.
 
 use super::super::field::{Findings, ManifestField};
-use super::{Restart, RunPolicy, UNLIMITED, check_object_name, count, failure_rules, ranks, seconds, success_rules};
-use crate::workload::{Companion, Framework};
+use super::{Restart, RunPolicy, UNLIMITED, count, failure_rules, ranks, seconds, success_rules};
+use crate::workload::{Companion, Framework, check_object_name};
 
 /// Kubernetes' default of `backoffLimit`.
 const DEFAULT_BACKOFF_LIMIT: u32 = 6;

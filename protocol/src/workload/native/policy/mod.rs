@@ -10,8 +10,9 @@ use record::Record;
 
 use super::field::{Findings, ManifestField};
 use crate::ids::WorkloadName;
+use crate::kinds::Hook;
 use crate::resources::Span;
-use crate::workload::{IndexSet, SpecError, WorkloadSpec, check_object_name};
+use crate::workload::{IndexSet, NativeManifest, SpecError, WorkloadSpec, check_name_of_kind};
 
 /// The annotation of a Job that chooses its [`Restart`]: `together` or `independent`.
 pub const RESTART_ANNOTATION: &str = "tidewater.dev/restart";
@@ -87,10 +88,11 @@ impl WorkloadSpec {
         let root = ManifestField::root(object, "");
         let mut findings = Findings::default();
         let indexes = self.run_policy().filter(|policy| policy.is_indexed).and_then(|policy| policy.completions);
-        if let Ok(Err(bad)) = self.framework().map(|framework| check_object_name(framework, name.as_str(), indexes)) {
-            root.get("metadata").get("name").warn(bad, &mut findings);
+        let Some(kind) = self.manifest.as_ref().and_then(NativeManifest::kind) else { return vec![] };
+        if let Err(bad) = check_name_of_kind(kind, name.as_str(), indexes) {
+            root.get("metadata").get("name").warn(bad.as_warning(&kind.kind), &mut findings);
         }
-        if object["kind"] == "Job" {
+        if kind.hook == Some(Hook::Job) {
             ranks::explain(&root, &self.objects, &mut findings);
         }
         findings.warnings

@@ -59,5 +59,5 @@ impl PodAdditions {
 fn resolve(workload: &WorkloadSpec, group: &GroupName, rules: &mut PodRules) -> bool {
     let Some((framework, labels)) = workload.framework().ok().zip(workload.labels_of(group)) else { return false };
     let has_several_jobs = workload.batch.as_ref().is_some_and(|batch| batch.groups.len() > 1);
-    GroupLabels { framework, group, labels: &labels, has_several_jobs }.resolve(rules)
+    GroupLabels { framework, group, labels: &labels, has_several_jobs, is_complete: true }.resolve(rules)
 }

@@ -168,7 +168,7 @@ fn accepted_manifest_stays_valid_under_later_rules() {
     let mut half = job();
     half["spec"]["template"]["spec"]["containers"][0]["resources"]["limits"]["nvidia.com/gpu"] = json!(0.5);
     assert!(!errors(&half).is_empty());
-    let stored = NativeManifest { text: half.to_string(), gang: NativeManifest::new(&job()).gang };
+    let stored = NativeManifest { text: half.to_string(), ..NativeManifest::new(&job()) };
     assert_eq!(stored.problems(), []);
 }
 

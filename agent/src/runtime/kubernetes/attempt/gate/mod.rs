@@ -5,6 +5,7 @@
 
 mod independent;
 mod releases;
+mod serving;
 mod surplus;
 
 use std::collections::BTreeMap;
@@ -15,6 +16,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::Api;
 use kube::api::{DeleteParams, ListParams, Preconditions};
 use protocol::control::{GroupPlacement, LaunchOrder};
+use protocol::ids::GroupName;
 use protocol::placement::all_members;
 use tokio::time::{Instant, sleep};
 
@@ -27,10 +29,13 @@ use super::super::observed::{AttemptObjects, trimmed};
 use super::super::ownership::retain_own_pods;
 use super::super::pods::{group_of, has_ended, has_gate, is_terminating, name_of, node_of};
 use super::super::refusal::{RefusalClock, RefusedPod, refused_pods};
+use super::super::run_policy::slots::unconfirmed;
 use super::context::AttemptContext;
+use super::lineage::own_objects;
 use crate::cluster::Assignment;
 use crate::kube::Backoff;
 use releases::Releases;
+use serving::Spare;
 use surplus::Surplus;
 
 /// The shortest time between two steps. The first change after a quiet time is handled at once.
@@ -50,6 +55,7 @@ pub(super) async fn run(
     let mut changes = context.shared.seen.changes(context.attempt);
     let mut orders = context.handle.size.subscribe();
     orders.mark_changed();
+    let mut rollouts = context.rollout.subscribe();
     let mut gate = Gate {
         context,
         order,
@@ -58,6 +64,7 @@ pub(super) async fn run(
         is_in_sync: !context.was_taken_over(),
         releases: Releases::default(),
         surplus: Surplus::default(),
+        spare: Spare::default(),
         refusals: RefusalClock::default(),
         avoided: BTreeMap::new(),
     };
@@ -84,10 +91,11 @@ pub(super) async fn run(
         }
         tokio::select! {
             biased;
-            Ok(()) = orders.changed(), if gang.is_sized_by_gate => {
+            Ok(()) = orders.changed(), if gang.is_sized_by_gate || order.spec.is_serving() => {
                 gate.surplus.ordered = orders.borrow_and_update().clone();
             }
             _ = changes.changed() => {}
+            Ok(()) = rollouts.changed() => {}
             () = sleep(pause.unwrap_or_default()), if pause.is_some() => {}
         }
     }
@@ -102,6 +110,7 @@ struct Gate<'a> {
     is_in_sync: bool,
     releases: Releases,
     surplus: Surplus,
+    spare: Spare,
     refusals: RefusalClock,
     /// The nodes that have refused a pod, and when.
     avoided: BTreeMap<String, Instant>,
@@ -111,6 +120,7 @@ impl Gate<'_> {
     fn has_work(&self) -> bool {
         let needs_gate = |pod: &Pod| has_gate(pod) || RefusedPod::of(pod).is_some();
         !self.releases.is_empty()
+            || self.order.spec.is_serving()
             || (self.gang.independent_job().is_some() && all_members(&self.order.placement) > 1)
             || (self.gang.is_sized_by_gate && self.surplus.has_work())
             || self.context.shared.seen.has_pod(self.context.attempt, needs_gate)
@@ -119,16 +129,19 @@ impl Gate<'_> {
     /// Does what can be done now. Returns when to continue if nothing changes.
     async fn step(&mut self) -> Result<Duration, RequestError> {
         let context = self.context;
-        self.surplus.record(context).await?;
+        let is_serving = self.order.spec.is_serving();
+        match is_serving {
+            true => self.record_revision().await?,
+            false => self.surplus.record(context).await?,
+        }
         if !self.is_in_sync && !self.has_watch_caught_up().await? {
             sleep(LIST_INTERVAL).await;
             return Ok(Duration::ZERO);
         }
         self.is_in_sync = true;
-        let mut objects = context.shared.seen.objects(context.attempt);
-        retain_own_pods(self.manifests, &mut objects);
+        let objects = own_objects(context, self.manifests).await?;
         self.releases.forget_settled(&objects);
-        let pause = self.recreate_refused(&objects).await?;
+        let mut pause = self.recreate_refused(&objects).await?;
         // A release that is under way could still take the place of a member that is reported as gone.
         if self.gang.is_sized_by_gate && self.surplus.has_work() && self.releases.is_empty() {
             let mut admitted = self.list().await?;
@@ -140,15 +153,27 @@ impl Gate<'_> {
         }
         match self.gang.independent_job() {
             Some(rules) => self.admit_independent(rules, &objects),
+            None if is_serving => pause = pause.min(self.admit_serving(&objects).await?),
+            None if self.awaits_predecessors(&objects) => {}
             None => self.placement().iter().for_each(|placement| self.admit(placement, &objects)),
         }
         self.releases.send(context.api(), &self.pods()).await?;
         Ok(pause)
     }
 
+    /// Returns true while a pod of an operator's job may still run although it is replaced. Which of the new pods takes
+    /// its place is unknown, so all of them wait.
+    fn awaits_predecessors(&self, objects: &AttemptObjects) -> bool {
+        let is_ending = |pod: &Pod| is_terminating(pod) && !has_ended(pod) && node_of(pod).is_some();
+        let departed = || self.context.shared.seen.departed(self.context.attempt);
+        self.manifests.defined.is_some()
+            && (objects.pods.values().any(is_ending) || !unconfirmed(objects.pods.values(), departed()).is_empty())
+    }
+
     /// Returns the members of the recorded size, on the nodes where their room is kept.
     fn placement(&self) -> Vec<GroupPlacement> {
-        let size = self.context.shared.records.get(self.context.attempt).and_then(|record| record.size);
+        let record = self.context.shared.records.get(self.context.attempt);
+        let (size, order) = record.map_or((None, None), |record| (record.size, record.order));
         let relocated = self.context.handle.relocated.borrow();
         let Some(mut members) = size.map(|size| size.members) else {
             // A move may already include members whose resize is not recorded yet.
@@ -162,7 +187,8 @@ impl Gate<'_> {
                 member.node.clone_from(node);
             }
         }
-        Assignment { members }.placement(self.order)
+        // A serving attempt may have other groups than at its launch.
+        Assignment { members }.placement(order.as_ref().unwrap_or(self.order))
     }
 
     fn pods(&self) -> Api<Pod> {
@@ -202,17 +228,30 @@ impl Gate<'_> {
         let has_several = |placement: &GroupPlacement| placement.group.as_str() == group && placement.nodes.len() > 1;
         self.gang.gets_later_pods(group)
             && (!self.context.shared.settings.requires_planned_nodes(&self.order.spec)
-                || self.order.placement.iter().any(has_several))
+                || (!self.order.spec.is_serving() && self.order.placement.iter().any(has_several)))
+    }
+
+    fn is_unusable(&self, node: &str) -> bool {
+        self.avoided.contains_key(node) || self.context.shared.nodes.is_closed(node)
     }
 
     /// Chooses the pods of a group to release.
     fn admit(&mut self, placement: &GroupPlacement, objects: &AttemptObjects) {
-        let group = placement.group.as_str();
-        let pods = objects.pods.values().filter(|pod| group_of(pod) == Some(group) && self.needs_capacity(pod));
-        let (waiting, released): (Vec<&Pod>, Vec<&Pod>) = pods.partition(|pod| self.is_waiting(pod));
-        let occupants: Vec<_> = released.into_iter().map(|pod| self.occupant(pod)).collect();
+        let (waiting, occupants) = self.pods_of(&placement.group, objects);
         let assigned = assign(placement, &occupants, waiting);
         self.release(placement, assigned);
+    }
+
+    /// Returns the pods of a group that wait at the gate, and those that have a member.
+    fn pods_of<'s, 'o: 's>(
+        &'s self,
+        group: &GroupName,
+        objects: &'o AttemptObjects,
+    ) -> (Vec<&'o Pod>, Vec<Occupant<'s>>) {
+        let pods =
+            objects.pods.values().filter(|pod| group_of(pod) == Some(group.as_str()) && self.needs_capacity(pod));
+        let (waiting, released): (Vec<&Pod>, Vec<&Pod>) = pods.partition(|pod| self.is_waiting(pod));
+        (waiting, released.into_iter().map(|pod| self.occupant(pod)).collect())
     }
 
     fn is_waiting(&self, pod: &Pod) -> bool {
@@ -230,9 +269,12 @@ impl Gate<'_> {
         let group = placement.group.as_str();
         let cordoned = self.context.shared.nodes.cordoned_for(placement);
         for (pod, node) in assigned {
-            let is_unusable = self.avoided.contains_key(node) || self.context.shared.nodes.is_closed(node);
+            let is_serving = self.order.spec.is_serving();
             let is_loose = match self.manifests.follows_plan {
-                true => is_unusable && self.may_move(group),
+                // A serving attempt exchanges the member instead.
+                true => !is_serving && self.is_unusable(node) && self.may_move(group),
+                // Its template names no nodes, so only labels can keep a pod on its GPU model.
+                false if is_serving => self.may_move(group) && is_confined(pod, placement),
                 // Only the templates of these groups say which other nodes will do.
                 false => self.gang.gets_later_pods(group),
             };
@@ -266,6 +308,13 @@ impl Gate<'_> {
         }
         Ok(pause)
     }
+}
+
+/// Returns true if any node that a gated pod may use has the devices of its group.
+fn is_confined(pod: &Pod, placement: &GroupPlacement) -> bool {
+    let affinity = pod.spec.as_ref().and_then(|spec| spec.affinity.as_ref()?.node_affinity.as_ref());
+    placement.sku.is_none()
+        || affinity.is_some_and(|own| own.required_during_scheduling_ignored_during_execution.is_some())
 }
 
 /// Deletes a pod, unless a precondition fails. The agent has the right to do so only by selector.

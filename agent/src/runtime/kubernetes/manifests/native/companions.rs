@@ -52,6 +52,8 @@ impl Layout<'_> {
         let mut object = companion.object()?;
         let (kind, name) = match companion.kind {
             CompanionKind::ConfigMap => (Kind::ConfigMap, self.config_map_name(&companion.name)),
+            // The layout of the TrainJob makes one of its own from it.
+            CompanionKind::TrainingRuntime => return None,
             CompanionKind::Service => (Kind::Service, companion.name.clone()),
             CompanionKind::ResourceClaimTemplate => {
                 // The labels of a claim show that the attempt holds its devices.

@@ -11,8 +11,6 @@ use super::super::guard::DefaultCommand;
 use super::super::layout::{FrameworkObjects, Layout};
 use super::task::{INDEX_VARIABLE, add_index_variable};
 
-/// Fields that the coordinator implements, or that would leave the Job to another controller.
-const REMOVED_FIELDS: [&str; 3] = ["suspend", "managedBy", "ttlSecondsAfterFinished"];
 /// The most rules that Kubernetes accepts in a `podFailurePolicy`.
 const MAX_FAILURE_RULES: usize = 20;
 
@@ -24,7 +22,6 @@ pub(super) fn objects(layout: &Layout<'_>, mut object: Value) -> Result<Framewor
     let name = layout.object_name();
     object["metadata"] = layout.native_metadata(&object, &name, layout.labels_of(group));
     let spec = &mut object["spec"];
-    remove(spec, &REMOVED_FIELDS);
     let env = set_completions(spec, layout);
     let member_name = if env.is_empty() { group.to_owned() } else { format!("{group}-$(TIDEWATER_INDEX)") };
     spec["parallelism"] = json!(placement.members());

@@ -5,6 +5,7 @@
 //! `docs/reference/kubernetes-fields.md` says what happens to each field.
 
 mod companions;
+mod defined;
 mod job;
 mod metadata;
 mod naming;
@@ -18,12 +19,14 @@ mod task;
 #[cfg(test)]
 mod tests;
 
-use protocol::workload::{Framework, NativeManifest};
+use protocol::workload::{Framework, NativeManifest, WorkloadSpec};
 
+use super::super::defined::Defined;
 use super::error::ManifestError;
 use super::fields::remove_nulls;
 use super::layout::{FrameworkObjects, Layout};
 
+pub(in crate::runtime::kubernetes) use defined::revision_mark;
 pub(super) use naming::operator_driver;
 pub(in crate::runtime::kubernetes) use naming::{generated_name, needed_names, preferred_name};
 pub(in crate::runtime::kubernetes) use priority::{ClassSubstitutes, priority_classes};
@@ -35,15 +38,21 @@ pub(super) fn objects(
     framework: Framework,
     manifest: &NativeManifest,
 ) -> Result<FrameworkObjects, ManifestError> {
-    let mut object = manifest.object();
+    let mut object = layout.order.spec.pod_source().unwrap_or_default();
     layout.use_own_config_maps(&mut object);
-    priority::replace_classes(&mut object, &layout.rules.priority_classes);
+    priority::replace_classes(manifest.kind(), &mut object, &layout.rules.priority_classes);
     layout.use_own_claim_templates(&mut object);
     layout.adapt_to_name(&mut object);
-    let mut made = match framework {
-        Framework::Batch => job::objects(layout, object),
-        Framework::Ray => ray::objects(layout, object),
-        Framework::Spark => spark::objects(layout, object),
+    let mut made = match manifest.defined_kind() {
+        Some(kind) => defined::objects(layout, (manifest, kind), object),
+        None => {
+            framework.kind().edit(&mut object);
+            match framework {
+                Framework::Batch => job::objects(layout, object),
+                Framework::Ray => ray::objects(layout, object),
+                Framework::Spark => spark::objects(layout, object),
+            }
+        }
     }?;
     if let Some((index, job)) = task::job_index(layout.order).zip(made.objects.last_mut()) {
         task::reduce_to_index(layout, index, &mut job.object["spec"]);
@@ -53,4 +62,12 @@ pub(super) fn objects(
         remove_nulls(&mut manifest.object);
     }
     Ok(made)
+}
+
+/// Returns what an attempt keeps of its definition.
+pub(super) fn defined_of(spec: &WorkloadSpec) -> Option<Box<Defined>> {
+    let kind = spec.defined_kind()?;
+    let groups = kind.of_pods().groups_of(&spec.pod_source()?).unwrap_or_default();
+    let later_groups = groups.into_iter().filter(|group| group.starts_later).map(|group| group.name).collect();
+    Some(Box::new(Defined { kind: kind.clone(), later_groups }))
 }

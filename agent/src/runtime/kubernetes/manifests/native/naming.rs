@@ -1,7 +1,7 @@
 //! Names a submitted object, and lists the names that its operator derives from that.
 
 use protocol::control::LaunchOrder;
-use protocol::workload::{Framework, MAX_RAY_JOB_NAME, NativeManifest, check_object_name};
+use protocol::workload::{Framework, NativeManifest, check_name_of_kind};
 use serde_json::{Value, json};
 
 use super::super::super::kinds::{Kind, Manifest};
@@ -27,12 +27,15 @@ const FIXED_NAMES: [(&str, &str); 4] = [
     ("/spec/sparkConf", "spark.kubernetes.executor.podNamePrefix"),
 ];
 
-/// Returns the name that a submitted object gets unless it is taken. `None` without a run policy.
+/// Returns the name that a submitted object gets unless it is taken. `None` for a manifest that was submitted below
+/// feature level 7.
 pub(in crate::runtime::kubernetes) fn preferred_name(order: &LaunchOrder) -> Option<String> {
-    let policy = order.spec.run_policy()?;
+    let policy = order.spec.run_policy();
+    let kind =
+        order.spec.manifest.as_ref()?.kind().filter(|_| policy.is_some() || order.spec.defined_kind().is_some())?;
     let in_host_names = job_index(order).map_or(&order.key.name, |task| &task.parent);
-    let indexes = policy.completions.filter(|_| policy.is_indexed);
-    Some(match check_object_name(order.spec.framework().ok()?, in_host_names.as_str(), indexes) {
+    let indexes = policy.filter(|policy| policy.is_indexed).and_then(|policy| policy.completions);
+    Some(match check_name_of_kind(kind, in_host_names.as_str(), indexes) {
         Ok(()) => order.key.name.to_string(),
         Err(_) => generated_name(order),
     })
@@ -40,8 +43,11 @@ pub(in crate::runtime::kubernetes) fn preferred_name(order: &LaunchOrder) -> Opt
 
 /// Returns a name for a submitted object that is unique to its attempt.
 pub(in crate::runtime::kubernetes) fn generated_name(order: &LaunchOrder) -> String {
+    if let Some(kind) = order.spec.defined_kind() {
+        return name(order, "", kind.max_name_length as usize);
+    }
     match order.spec.framework() {
-        Ok(Framework::Ray) => name(order, "", MAX_RAY_JOB_NAME),
+        Ok(Framework::Ray) => name(order, "", Framework::Ray.kind().max_name_length as usize),
         Ok(Framework::Spark) => name(order, "", MAX_APPLICATION_NAME),
         _ => name(order, order.placement.first().map_or("", |placement| placement.group.as_str()), MAX_JOB_NAME),
     }
@@ -126,7 +132,7 @@ impl Layout<'_> {
             self.rename_in_labels(labels, self.written_name());
         }
         let expressions = value.pointer_mut("/labelSelector/matchExpressions").and_then(Value::as_array_mut);
-        let is_on_name = |expression: &&mut Value| self.name_labels().iter().any(|label| expression["key"] == *label);
+        let is_on_name = |expression: &&mut Value| self.name_labels().any(|label| expression["key"] == label);
         for expression in expressions.into_iter().flatten().filter(is_on_name) {
             let names = expression["values"].as_array_mut().into_iter().flatten();
             names.filter(|name| **name == self.written_name()).for_each(|name| *name = json!(self.name_in_pods()));
@@ -141,18 +147,15 @@ impl Layout<'_> {
     /// Makes labels that select the pods of an object named `written` select those of the attempt.
     pub(super) fn rename_in_labels(&self, labels: &mut Value, written: &str) {
         for label in self.name_labels() {
-            if labels[*label] == written {
-                labels[*label] = json!(self.name_in_pods());
+            if labels[label] == written {
+                labels[label] = json!(self.name_in_pods());
             }
         }
     }
 
-    fn name_labels(&self) -> &'static [&'static str] {
-        match self.order.spec.framework() {
-            Ok(Framework::Batch) => &JOB_NAME,
-            Ok(Framework::Spark) => &APPLICATION_NAME,
-            // The name of a Ray cluster has a random part.
-            _ => &[],
-        }
+    fn name_labels(&self) -> impl Iterator<Item = &str> {
+        let of_kind = self.order.spec.manifest.as_ref().and_then(NativeManifest::kind).into_iter();
+        let of_spark = APPLICATION_NAME.into_iter().filter(|_| self.order.spec.framework() == Ok(Framework::Spark));
+        of_kind.flat_map(|kind| &kind.name_labels).map(String::as_str).chain(of_spark)
     }
 }

@@ -26,11 +26,8 @@ impl Layout<'_> {
     ) -> Result<(), ManifestError> {
         self.rename_devices(template, placement);
         self.set_environment(template, placement, member_name, env);
-        let restarts = self.gang.job.as_ref().is_some_and(|rules| rules.restarts_on_failure);
-        map(&mut template["spec"])
-            .insert("restartPolicy".to_owned(), json!(if restarts { "OnFailure" } else { "Never" }));
-        if self.gang.job.is_none() {
-            remove_restart_rules(template);
+        if self.order.spec.defined_kind().is_none() {
+            self.limit_restarts(template);
         }
         self.yield_to_limit_range(template);
         self.set_affinity(template, placement);
@@ -51,6 +48,16 @@ impl Layout<'_> {
         self.mount_tokens(template);
         self.set_grace_period(template, placement);
         self.add_guards(template, placement, default)
+    }
+
+    /// Leaves restarts to the coordinator, except those that a Job's policy counts.
+    fn limit_restarts(&self, template: &mut Value) {
+        let restarts = self.gang.job.as_ref().is_some_and(|rules| rules.restarts_on_failure);
+        map(&mut template["spec"])
+            .insert("restartPolicy".to_owned(), json!(if restarts { "OnFailure" } else { "Never" }));
+        if self.gang.job.is_none() {
+            remove_restart_rules(template);
+        }
     }
 
     /// Sets the variables of all containers. Tidewater's and the workload's take precedence over

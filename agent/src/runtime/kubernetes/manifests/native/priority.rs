@@ -2,27 +2,31 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::workload::priority_class_uses;
+use protocol::kinds::{KindSpec, set_at};
+use protocol::workload::{NativeManifest, WorkloadSpec, priority_class_uses};
 use serde_json::{Value, json};
 
 use super::super::fields::{map, remove};
 
-const FIELD: &str = "priorityClassName";
+const FIELD: &str = "/priorityClassName";
 /// The annotation of pods with the classes of their manifest that were replaced.
 const REPLACED: &str = "tidewater.dev/replaced-priority-classes";
 /// The substitutes of priority classes. `None` is the cluster's default.
 pub type ClassSubstitutes = BTreeMap<String, Option<String>>;
 
-/// Returns the classes that a manifest names.
-pub(in crate::runtime::kubernetes) fn priority_classes(object: &Value) -> BTreeSet<String> {
-    priority_class_uses(object).into_iter().map(|(class, ..)| class).collect()
+/// Returns the classes that a workload's manifest names.
+pub(in crate::runtime::kubernetes) fn priority_classes(spec: &WorkloadSpec) -> BTreeSet<String> {
+    let object = spec.pod_source().unwrap_or_default();
+    let uses = priority_class_uses(spec.manifest.as_ref().and_then(NativeManifest::kind), &object);
+    uses.into_iter().map(|(_, class)| class.to_owned()).collect()
 }
 
-pub(super) fn replace_classes(object: &mut Value, substitutes: &ClassSubstitutes) {
-    for (class, pointer, field) in priority_class_uses(object) {
-        let Some((substitute, parent)) = substitutes.get(&class).zip(object.pointer_mut(&pointer)) else { continue };
-        parent[field] = json!(substitute);
-        if field == FIELD {
+pub(super) fn replace_classes(kind: Option<&KindSpec>, object: &mut Value, substitutes: &ClassSubstitutes) {
+    let uses = priority_class_uses(kind, object).into_iter();
+    let replaced: Vec<_> = uses.filter_map(|(pointer, class)| Some((pointer, substitutes.get(class)?))).collect();
+    for (pointer, substitute) in replaced {
+        set_at(object, &pointer, json!(substitute));
+        if let Some(parent) = pointer.strip_suffix(FIELD).and_then(|parent| object.pointer_mut(parent)) {
             // The API server rejects values that differ from those of the class.
             remove(parent, &["priority", "preemptionPolicy"]);
         }

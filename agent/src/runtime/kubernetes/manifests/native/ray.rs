@@ -12,9 +12,6 @@ use super::super::layout::{FrameworkObjects, Layout};
 use super::super::nodes::keep_node;
 use super::super::ray::{RAY_COMMAND, SUBMITTER, SUBMITTER_RETRIES, set_dashboard_timeout, submitter_template};
 
-/// Fields that would leave the job to another controller, or delete it before its end is recorded.
-const REMOVED_FIELDS: [&str; 4] = ["suspend", "managedBy", "ttlSecondsAfterFinished", "deletionStrategy"];
-
 pub(super) fn objects(layout: &Layout<'_>, mut object: Value) -> Result<FrameworkObjects, ManifestError> {
     let order = layout.order;
     let job = layout.object_name();
@@ -25,8 +22,6 @@ pub(super) fn objects(layout: &Layout<'_>, mut object: Value) -> Result<Framewor
     }
     merge(&mut object["metadata"]["annotations"], annotations);
     let spec = &mut object["spec"];
-    remove(spec, &REMOVED_FIELDS);
-    merge(spec, json!({"backoffLimit": 0, "shutdownAfterJobFinishes": true}));
     let has_job_id = spec["jobId"].as_str().is_some_and(|id| !id.is_empty());
     if spec["submissionMode"] != INTERACTIVE_MODE {
         let keeps_fields = order.spec.run_policy().is_some();
@@ -44,8 +39,6 @@ pub(super) fn objects(layout: &Layout<'_>, mut object: Value) -> Result<Framewor
         spec["jobId"] = json!(order.key.name);
     }
     let cluster = &mut spec["rayClusterSpec"];
-    remove(cluster, &["suspend", "managedBy", "autoscalerOptions"]);
-    cluster["enableInTreeAutoscaling"] = json!(false);
     layout.require_ray_token(cluster);
     let head = layout.placement("head")?;
     let template = &mut cluster["headGroupSpec"]["template"];

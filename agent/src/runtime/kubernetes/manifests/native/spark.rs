@@ -14,9 +14,6 @@ use super::super::layout::{FrameworkObjects, Layout};
 use super::super::spark::{DRIVER_CONTAINER, EXECUTOR_CONTAINER, SPARK_COMMAND, authenticate};
 use super::naming::DRIVER_POD_PROPERTY;
 
-/// Fields that would start the application again, or delete it before its end is recorded.
-const REMOVED_FIELDS: [&str; 4] = ["suspend", "timeToLiveSeconds", "failureRetries", "retryInterval"];
-
 /// Returns the service account of an application's driver, if the object names one.
 pub(in super::super) fn driver_account(spec: &WorkloadSpec) -> Option<String> {
     let object = spec.manifest.as_ref()?.object();
@@ -35,9 +32,6 @@ pub(super) fn objects(layout: &Layout<'_>, mut object: Value) -> Result<Framewor
     let (driver, executors) = (layout.placement("driver")?, layout.placement("executors")?);
     object["metadata"] = layout.native_metadata(&object, &application, layout.labels());
     let spec = &mut object["spec"];
-    remove(spec, &REMOVED_FIELDS);
-    spec["restartPolicy"] = json!({"type": "Never"});
-    spec["mode"] = json!("cluster");
     authenticate(&mut spec["sparkConf"]);
     let written = [&spec["driver"]["podName"], &spec["sparkConf"][DRIVER_POD_PROPERTY]];
     let pod = match written.into_iter().filter_map(Value::as_str).find(|name| !name.is_empty()) {

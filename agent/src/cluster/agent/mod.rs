@@ -2,10 +2,13 @@
 //! file in this directory. The caller steps it for every event, and at least every 50 ms with
 //! [`Input::Tick`].
 
+mod recovery;
+
 use std::collections::BTreeMap;
 
 use protocol::control::{
-    AgentMessage, AttemptReport, AttemptState, CoordinatorMessage, LaunchOrder, Order, Price, StopCause, StopOrder,
+    AgentMessage, AttemptReport, AttemptState, ClusterInfo, CoordinatorMessage, LaunchOrder, Order, StopCause,
+    StopOrder,
 };
 use protocol::errors::FailureClass;
 use protocol::ids::{AttemptId, CommandNumber, Incarnation, MonotonicMs, ReplicaId, Term, UnixMs};
@@ -19,7 +22,6 @@ use super::journal::{Journal, JournalError};
 use super::lease::Lease;
 use super::nodes::Nodes;
 use super::reports::Reports;
-use super::size::resize_output;
 use super::table::Table;
 use super::unowned::{self, Unowned};
 use super::uplink::Uplink;
@@ -99,49 +101,6 @@ impl Agent {
         Ok((agent, out))
     }
 
-    fn recover(
-        &mut self,
-        mut found: BTreeMap<AttemptId, AttemptState>,
-        unix: UnixMs,
-        out: &mut Vec<Output>,
-    ) -> Result<(), JournalError> {
-        let known: Vec<AttemptId> = self.records.keys().copied().collect();
-        for attempt in known {
-            let state = found.remove(&attempt);
-            let record = &self.records[&attempt];
-            if record.is_final() {
-                // By its record the attempt has ended and is gone, so anything that still runs
-                // under its name is unowned.
-                out.extend(state.and_then(|state| self.unowned.observe(attempt, &state)));
-                continue;
-            }
-            let stop = record.progress.stop.clone();
-            match state {
-                Some(state) => {
-                    if record.launched.is_none() && self.journal.is_persistent() {
-                        let _ = self.unowned.observe(attempt, &state);
-                    }
-                    if let Some(stop) = stop
-                        && !state.is_final()
-                    {
-                        out.push(Output::Stop { attempt, grace_ms: stop.grace_ms });
-                    } else if !state.is_final() {
-                        // It is unknown how far the runtime got with the last resize before the
-                        // agent ended.
-                        out.extend(record.launched.as_deref().and_then(resize_output));
-                    }
-                    self.observe(attempt, state, unix, out)?;
-                }
-                None if stop.is_some() => self.observe(attempt, AttemptState::Stopped, unix, out)?,
-                None => self.observe(attempt, lost_during_restart(), unix, out)?,
-            }
-        }
-        for (attempt, state) in found {
-            self.record_unowned(attempt, state, unix, out)?;
-        }
-        Ok(())
-    }
-
     /// Creates a record of an attempt that the runtime has and that has none, and stops the attempt.
     /// The record is reported. Otherwise a coordinator that has no report would order the launch
     /// again. Its revisions begin above those of an earlier record that is lost.
@@ -160,8 +119,16 @@ impl Agent {
                 (state, Some(order))
             }
         };
-        let report =
-            AttemptReport { attempt, revision: unix.0, state, resized: None, landed: vec![], at: unix, progress: None };
+        let report = AttemptReport {
+            attempt,
+            revision: unix.0,
+            state,
+            resized: None,
+            landed: vec![],
+            at: unix,
+            progress: None,
+            object: None,
+        };
         self.insert_record(report, None, stop, out)
     }
 
@@ -186,13 +153,17 @@ impl Agent {
             Input::Runtime { attempt, state } => self.observe(attempt, state, unix, &mut out)?,
             Input::Members { attempt, gone } => self.members_gone(attempt, &gone, unix, &mut out)?,
             Input::Job { attempt, update, state } => self.update_job(attempt, *update, state, unix, &mut out)?,
+            Input::Object { attempt, report } => self.update_object(attempt, report, unix, &mut out)?,
             Input::SizeRecorded { attempt, number } => self.size_recorded(attempt, number, unix, &mut out)?,
             Input::Node { session, input } => self.nodes.take(&mut self.table, session, input, now, &mut out),
             Input::Kubernetes(KubernetesInput::Changed { nodes, gone }) => {
                 self.table.kubernetes_changed(nodes, &gone, now)
             }
             Input::Kubernetes(KubernetesInput::Current { age_ms }) => self.table.kubernetes_current(age_ms, now),
-            Input::Prices(prices) => self.set_prices(prices, now, &mut out),
+            Input::Prices(prices) => {
+                self.announce(ClusterInfo { prices, ..self.config.cluster.clone() }, now, &mut out)
+            }
+            Input::Kinds(kinds) => self.announce(ClusterInfo { kinds, ..self.config.cluster.clone() }, now, &mut out),
             // Only on ticks: a pass over all nodes for each node's frame would take quadratic time.
             Input::Tick => self.table.tick(now),
         }
@@ -215,10 +186,11 @@ impl Agent {
         self.send_hello(replica, now, out);
     }
 
-    /// Announces new prices by joining again, as after a change of the leader. Coordinators of all releases accept that.
-    fn set_prices(&mut self, prices: Vec<Price>, now: MonotonicMs, out: &mut Vec<Output>) {
-        if self.config.cluster.prices != prices {
-            self.config.cluster.prices = prices;
+    /// Announces new prices or kinds by joining again, as after a change of the leader. Coordinators of all releases accept
+    /// that.
+    fn announce(&mut self, cluster: ClusterInfo, now: MonotonicMs, out: &mut Vec<Output>) {
+        if self.config.cluster != cluster {
+            self.config.cluster = cluster;
             for replica in Vec::from_iter(self.sessions.keys().copied()) {
                 self.send_hello(replica, now, out);
             }
@@ -392,7 +364,16 @@ impl Agent {
     ) -> Result<(), JournalError> {
         let revision = self.records.get(&attempt).map_or(0, |r| r.progress.report.revision) + 1;
         self.insert_record(
-            AttemptReport { attempt, revision, state, resized: None, landed: vec![], at: unix, progress: None },
+            AttemptReport {
+                attempt,
+                revision,
+                state,
+                resized: None,
+                landed: vec![],
+                at: unix,
+                progress: None,
+                object: None,
+            },
             launched,
             stop,
             out,
@@ -579,13 +560,5 @@ fn attempt_of_order(order: &Order) -> AttemptId {
         Order::Launch(launch) => launch.attempt,
         Order::Stop(stop) => stop.attempt,
         Order::Resize(resize) => resize.attempt,
-    }
-}
-
-fn lost_during_restart() -> AttemptState {
-    AttemptState::Failed {
-        class: FailureClass::Infrastructure,
-        message: "the agent restarted in mid-launch and nothing of the attempt was left running".into(),
-        exit_code: None,
     }
 }

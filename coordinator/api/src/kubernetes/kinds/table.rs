@@ -1,182 +1,24 @@
-//! The kinds of objects, with their paths, roles and table columns.
+//! The kinds that every fleet has.
 
-use axum::http::Method;
-use protocol::access::{BindingObject, BindingSpec, Role};
+use std::sync::LazyLock;
+
+use protocol::access::{BindingObject, BindingSpec};
 use protocol::api::{ClusterStatus, WorkloadStatus};
 use protocol::data::{DataObject, DataSpec, DataStatus};
+use protocol::kinds::{KindObject, KindSpec, RUNTIME_API, RUNTIME_KIND, RuntimeObject, WORKLOAD_KIND, built_in};
 use protocol::pool::objects::{OwnershipObject, OwnershipStatus, PoolObject, PoolStatus};
 use protocol::pool::{OwnershipSpec, PoolSpec};
-use protocol::workload::{Framework, SCHEDULED_KINDS, SpecError, WorkloadSpec};
+use protocol::workload::{SCHEDULED_KINDS, WorkloadSpec};
 
-use super::configuration::{CLUSTERS, ConfigStore};
-use super::format::{Cell, Column};
-use super::namespaces::{self, NAMESPACES};
-use super::openapi::{Schemas, any_schemas, schemas_of};
-use super::views::Projection;
-use crate::errors::ApiError;
-use crate::routes::Needs;
-
-/// Tidewater's own API group.
-pub const GROUP: &str = "tidewater.dev";
-
-/// A kind of object.
-pub struct Kind {
-    pub api_version: &'static str,
-    pub name: &'static str,
-    pub plural: &'static str,
-    pub short_names: &'static [&'static str],
-    pub categories: &'static [&'static str],
-    pub description: &'static str,
-    pub verbs: &'static [Verb],
-    pub store: Store,
-    /// The columns between the name and the age.
-    pub columns: &'static [Column],
-    /// The fields that selectors may use, besides name and namespace.
-    pub selectable: &'static [&'static str],
-    pub schemas: fn() -> Schemas,
-}
-
-/// The place of a kind's objects in the state.
-#[derive(Clone, Copy)]
-pub enum Store {
-    /// They are made from workloads, and have namespaces.
-    Workloads(Projection),
-    /// They have no namespaces.
-    Configuration(ConfigStore),
-}
-
-/// A request about objects of one kind.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verb {
-    Get,
-    GetStatus,
-    GetLog,
-    /// A list or a watch.
-    List,
-    /// The same in all namespaces.
-    ListAll,
-    Create,
-    Update,
-    UpdateStatus,
-    Patch,
-    PatchStatus,
-    Delete,
-    DeleteCollection,
-}
-
-impl Verb {
-    pub fn method(self) -> Method {
-        match self {
-            Self::Get | Self::GetStatus | Self::GetLog | Self::List | Self::ListAll => Method::GET,
-            Self::Create => Method::POST,
-            Self::Update | Self::UpdateStatus => Method::PUT,
-            Self::Patch | Self::PatchStatus => Method::PATCH,
-            Self::Delete | Self::DeleteCollection => Method::DELETE,
-        }
-    }
-
-    /// Returns its name in discovery, `auth can-i` and the audit log.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Get | Self::GetStatus | Self::GetLog => "get",
-            Self::List | Self::ListAll => "list",
-            Self::Create => "create",
-            Self::Update | Self::UpdateStatus => "update",
-            Self::Patch | Self::PatchStatus => "patch",
-            Self::Delete => "delete",
-            Self::DeleteCollection => "deletecollection",
-        }
-    }
-
-    pub fn subresource(self) -> Option<&'static str> {
-        match self {
-            Self::GetStatus | Self::UpdateStatus | Self::PatchStatus => Some("status"),
-            Self::GetLog => Some("log"),
-            _ => None,
-        }
-    }
-}
-
-/// Splits an `apiVersion` into its group, which is empty for the core group, and its version.
-pub fn group_and_version(api_version: &str) -> (&str, &str) {
-    api_version.split_once('/').unwrap_or(("", api_version))
-}
-
-/// Returns the path below which the kinds of an `apiVersion` are.
-pub fn root(api_version: &str) -> String {
-    format!("/{}/{api_version}", if api_version.contains('/') { "apis" } else { "api" })
-}
-
-impl Kind {
-    pub fn group(&self) -> &'static str {
-        group_and_version(self.api_version).0
-    }
-
-    /// Returns true if Kubernetes itself has this kind, and so treats it more leniently than that of a CRD.
-    pub fn is_built_in(&self) -> bool {
-        ["", "batch"].contains(&self.group())
-    }
-
-    pub fn is_namespaced(&self) -> bool {
-        matches!(self.store, Store::Workloads(_))
-    }
-
-    /// Returns the path of a verb, with placeholders in braces.
-    pub fn path(&self, verb: Verb) -> String {
-        let scope = if self.is_namespaced() && verb != Verb::ListAll { "/namespaces/{namespace}" } else { "" };
-        let all = format!("{}{scope}/{}", root(self.api_version), self.plural);
-        // The router allows only one name for a placeholder, and the paths of pods have this one.
-        let name = if self.plural == "namespaces" { "{namespace}" } else { "{name}" };
-        match (verb, verb.subresource()) {
-            (Verb::List | Verb::ListAll | Verb::Create | Verb::DeleteCollection, _) => all,
-            (_, Some(subresource)) => format!("{all}/{name}/{subresource}"),
-            (_, None) => format!("{all}/{name}"),
-        }
-    }
-
-    pub fn needs(&self, verb: Verb) -> Needs {
-        match (self.store, verb.method().is_safe()) {
-            (Store::Workloads(_), _) if verb == Verb::ListAll => Needs::Somewhere(Role::Viewer),
-            (Store::Workloads(_), true) => Needs::InNamespace(Role::Viewer),
-            (Store::Workloads(_), false) => Needs::InNamespace(Role::Submitter),
-            (Store::Configuration(store), true) => store.readers,
-            (Store::Configuration(store), false) => store.writers,
-        }
-    }
-
-    fn error(&self, name: &str, cause: ApiError) -> ApiError {
-        ApiError::OfObject { group: self.group(), resource: self.plural, name: name.to_owned(), cause: Box::new(cause) }
-    }
-
-    /// Names an object as Kubernetes' errors do, because programs search them for these words.
-    fn describe(&self, name: &str) -> String {
-        format!("{} {name:?}", [self.plural, self.group()].join(".").trim_end_matches('.'))
-    }
-
-    pub fn not_found(&self, name: &str) -> ApiError {
-        self.error(name, ApiError::NotFound(format!("{} not found", self.describe(name))))
-    }
-
-    pub fn exists(&self, name: &str) -> ApiError {
-        self.error(name, ApiError::AlreadyExists(format!("{} already exists", self.describe(name))))
-    }
-
-    pub fn conflict(&self, name: &str, why: &str) -> ApiError {
-        self.error(name, ApiError::Conflict(format!("Operation cannot be fulfilled on {}: {why}", self.describe(name))))
-    }
-
-    pub fn invalid(&self, name: &str, faults: Vec<SpecError>) -> ApiError {
-        self.error(name, ApiError::Invalid { kind: self.name, name: name.to_owned(), faults })
-    }
-
-    pub fn invalid_field(&self, name: &str, field: &str, problem: impl ToString) -> ApiError {
-        self.invalid(name, vec![SpecError { field: field.to_owned(), problem: problem.to_string() }])
-    }
-}
-
-use Verb::{
+use super::super::configuration::{CLUSTERS, ConfigStore};
+use super::super::format::{Cell, Column};
+use super::super::namespaces::{self, NAMESPACES};
+use super::super::openapi::{any_schemas, schemas_of};
+use super::super::views::{Projection, cluster_of_pod, suspend_word};
+use super::Verb::{
     Create, Delete, DeleteCollection, Get, GetLog, GetStatus, List, ListAll, Patch, PatchStatus, Update, UpdateStatus,
 };
+use super::{Kind, Store, Verb};
 
 const OF_JOBS: &[Verb] = &[
     Get,
@@ -234,7 +76,7 @@ const WORKLOAD: Kind = Kind {
     schemas: schemas_of::<WorkloadSpec, WorkloadStatus>,
 };
 
-const NATIVE: Kind = Kind {
+pub(super) const NATIVE: Kind = Kind {
     short_names: &[],
     categories: &["all"],
     description: "A job in its operator's own format. It runs as the workload of the same name.",
@@ -249,15 +91,21 @@ const SCHEDULED: Kind = Kind {
     ..NATIVE
 };
 
-const SUSPEND: Column = Column { name: "Suspend", cell: Cell::Of(super::views::suspend_word), is_wide: false };
+const SUSPEND: Column = Column { name: "Suspend", cell: Cell::Of(suspend_word), is_wide: false };
 
 const CONFIGURATION: Kind =
     Kind { short_names: &[], categories: &["tidewater"], verbs: OF_CONFIGURATION, selectable: &[], ..WORKLOAD };
 
 const CORE: Kind = Kind { api_version: "v1", categories: &[], ..NATIVE };
 
-/// All kinds.
-pub static KINDS: [Kind; 14] = [
+/// All of them, `Workload` first.
+pub static KINDS: LazyLock<Vec<&'static Kind>> = LazyLock::new(|| {
+    // Pods also stand for the members of other workloads, so they have their own entry.
+    let defined = built_in().iter().filter(|definition| !definition.is_pod()).map(|definition| Kind::of(definition));
+    OWN.iter().chain(defined).collect()
+});
+
+static OWN: [Kind; 13] = [
     WORKLOAD,
     Kind {
         name: "ResourcePool",
@@ -321,37 +169,24 @@ pub static KINDS: [Kind; 14] = [
         ..CONFIGURATION
     },
     Kind {
-        api_version: "batch/v1",
-        name: "Job",
-        plural: "jobs",
-        store: Store::Workloads(Projection::Native(Framework::Batch)),
-        columns: &[
-            Column { name: "Status", cell: Cell::Of(super::views::job_phase), is_wide: false },
-            number("Active", "/status/active"),
-            number("Succeeded", "/status/succeeded"),
-        ],
-        ..NATIVE
+        name: WORKLOAD_KIND,
+        plural: "workloadkinds",
+        description: "The definition of a kind of job: its pod templates, its edits at launch, and its status.",
+        store: Store::Configuration(ConfigStore::of::<KindObject>()),
+        columns: &[column("API Version", "/spec/apiVersion"), column("Kind", "/spec/kind")],
+        schemas: schemas_of::<KindSpec, ()>,
+        ..CONFIGURATION
     },
     Kind {
-        api_version: "ray.io/v1",
-        name: "RayJob",
-        plural: "rayjobs",
-        store: Store::Workloads(Projection::Native(Framework::Ray)),
-        columns: &[
-            column("Job Status", "/status/jobStatus"),
-            column("Deployment Status", "/status/jobDeploymentStatus"),
-            wide(column("Message", "/status/message")),
-        ],
-        ..NATIVE
-    },
-    Kind {
-        api_version: "sparkoperator.k8s.io/v1beta2",
-        name: "SparkApplication",
-        plural: "sparkapplications",
-        short_names: &["sparkapp"],
-        store: Store::Workloads(Projection::Native(Framework::Spark)),
-        columns: &[column("Status", "/status/applicationState/state"), number("Attempts", "/status/executionAttempts")],
-        ..NATIVE
+        api_version: RUNTIME_API,
+        name: RUNTIME_KIND,
+        plural: "clustertrainingruntimes",
+        categories: &[],
+        description: "A runtime that the TrainJobs of all namespaces and clusters can name.",
+        store: Store::Configuration(ConfigStore::of::<RuntimeObject>()),
+        columns: &[],
+        schemas: any_schemas,
+        ..CONFIGURATION
     },
     Kind {
         api_version: SCHEDULED_KINDS[0].api_version,
@@ -388,13 +223,13 @@ pub static KINDS: [Kind; 14] = [
         plural: "pods",
         short_names: &["po"],
         categories: &["all"],
-        description: "A member of a workload's last attempt. It can only be read.",
-        verbs: &[Get, GetStatus, GetLog, List, ListAll],
+        description: "A Pod that was submitted, or a member of another workload's last attempt, which can only be read.",
+        verbs: &[Get, GetStatus, GetLog, List, ListAll, Create, Update, Patch, Delete],
         store: Store::Workloads(Projection::Pods),
         columns: &[
             column("Status", "/status/phase"),
             column("Group", "/metadata/labels/tidewater.dev~1group"),
-            column("Cluster", "/metadata/labels/tidewater.dev~1cluster"),
+            Column { name: "Cluster", cell: Cell::Of(cluster_of_pod), is_wide: false },
             wide(column("Node", "/spec/nodeName")),
         ],
         selectable: &["status.phase", "spec.nodeName"],

@@ -1,0 +1,30 @@
+//! Keeps the object of a serving attempt at the latest revision of its manifest, and reports the state of any object whose
+//! kind is described by a definition.
+//!
+//! The gate records each order with its manifest before anything changes, so a later agent continues from the record.
+
+pub(super) mod report;
+pub(super) mod revise;
+pub(super) mod services;
+
+use std::collections::BTreeMap;
+
+use protocol::control::GroupPlacement;
+use protocol::ids::{CommandNumber, GroupName};
+
+/// What the tasks of a serving attempt tell each other.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(super) struct Rollout {
+    /// The revision that the object has. `None` until it was read.
+    pub revision: Option<u32>,
+    /// The object's generation since it has had that revision.
+    pub generation: i64,
+    /// Why the latest revision can't be applied.
+    pub problem: Option<String>,
+    /// The members that the gate offers to give back.
+    pub spare: Vec<GroupPlacement>,
+    /// The number of each group's members that have no pod, and whose node takes none. They need successors.
+    pub stranded: BTreeMap<GroupName, u32>,
+    /// The last resize that is recorded.
+    pub sized_by: Option<CommandNumber>,
+}

@@ -1,0 +1,42 @@
+use k8s_openapi::api::core::v1::{Pod, Service};
+use protocol::object_report::MAX_STATUS;
+use serde_json::{from_value, json};
+
+use super::super::labels::TEMPLATES;
+use super::super::manifests::revised;
+use super::report;
+
+#[test]
+fn large_status_keeps_its_conditions() {
+    let conditions = json!([{"type": "Ready", "status": "True", "lastUpdateTime": "now"}]);
+    let status = report::status(json!({"state": "up", "conditions": conditions, "details": ["x".repeat(MAX_STATUS)]}));
+    assert_eq!(status.unwrap().value(), json!({"state": "up", "conditions": [{"type": "Ready", "status": "True"}]}));
+    assert_eq!(report::status(json!({"message": "x".repeat(MAX_STATUS)})), None);
+}
+
+#[test]
+fn addresses_are_those_of_selecting_services() {
+    let service = |name: &str, selector, status| -> Service {
+        let spec = json!({"selector": selector, "ports": [{"port": 80}]});
+        from_value(json!({"metadata": {"name": name, "namespace": "ns"}, "spec": spec, "status": status})).unwrap()
+    };
+    let balanced = json!({"loadBalancer": {"ingress": [{"ip": "2001:db8::1"}]}});
+    let services = [
+        service("own", json!({"app": "a"}), balanced),
+        service("other", json!({"app": "b"}), json!({})),
+        service("manual", json!({}), json!({})),
+    ];
+    let pod: Pod = from_value(json!({"metadata": {"labels": {"app": "a"}}})).unwrap();
+    assert_eq!(report::addresses(&services, &[&pod]), ["[2001:db8::1]:80", "own.ns.svc:80"]);
+}
+
+#[test]
+fn revision_keeps_unchanged_templates() {
+    let object = |hash: &str, replicas: u32, layout: &str| {
+        let templates = json!({"w": {"at": "/spec/template", "hash": hash}}).to_string();
+        json!({"metadata": {"annotations": {TEMPLATES: templates}}, "spec": {"replicas": replicas, "template": layout}})
+    };
+    let spec = |hash| revised(object("a", 1, "old"), object(hash, 2, "new"))["spec"].take();
+    assert_eq!(spec("a"), json!({"replicas": 2, "template": "old"}));
+    assert_eq!(spec("b"), json!({"replicas": 2, "template": "new"}));
+}

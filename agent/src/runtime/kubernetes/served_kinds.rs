@@ -1,0 +1,70 @@
+//! Finds out which kinds a cluster serves and lets its agent create. The agent needs no definitions for that: those of
+//! administrators reach it only with their workloads.
+
+use std::collections::BTreeSet;
+
+use k8s_openapi::api::authorization::v1::{ResourceRule, SelfSubjectRulesReview};
+use kube::Api;
+use kube::api::PostParams;
+use protocol::kinds::{KindName, built_in, is_custom_group};
+
+use super::api_client::{ApiClient, RequestError};
+
+/// The rights without which no attempt can be carried out.
+const VERBS: [&str; 5] = ["create", "delete", "get", "list", "watch"];
+/// The most kinds that are announced. An agent with all rights would otherwise list every CRD of a large cluster.
+const MAX_KINDS: usize = 512;
+
+/// Returns the kinds that could be those of workloads. `namespace` is any in which the agent has no special rights.
+pub(super) async fn find(api: &ApiClient, namespace: &str) -> Result<BTreeSet<KindName>, RequestError> {
+    let client = api.client();
+    let mut review = SelfSubjectRulesReview::default();
+    review.spec.namespace = Some(namespace.to_owned());
+    let reviews: Api<SelfSubjectRulesReview> = Api::all(client.clone());
+    let rules =
+        api.send(reviews.create(&PostParams::default(), &review)).await?.status.unwrap_or_default().resource_rules;
+    let is_wanted = |group: &str| group == "apps" || is_custom_group(group);
+    let may_create_in =
+        |group: &str| rules.iter().any(|rule| has(&rule.verbs, "create") && covers(&rule.api_groups, group));
+    let mut found = vec![];
+    for group in api.send(client.list_api_groups()).await?.groups {
+        for version in group.versions.iter().filter(|_| is_wanted(&group.name) && may_create_in(&group.name)) {
+            let resources = match api.send(client.list_api_group_resources(&version.group_version)).await {
+                Ok(list) => list.resources,
+                // An aggregated API that is down says nothing about the others.
+                Err(RequestError::Rejected(status)) if matches!(status.code, 404 | 503) => continue,
+                Err(error) => return Err(error),
+            };
+            let usable = resources.into_iter().filter(|resource| {
+                let is_allowed =
+                    |verb: &&str| has(&resource.verbs, verb) && allows(&rules, verb, &group.name, &resource.name);
+                resource.namespaced && VERBS.iter().all(is_allowed)
+            });
+            let api_version = &version.group_version;
+            found.extend(usable.map(|one| KindName {
+                api_version: api_version.clone(),
+                kind: one.kind,
+                plural: one.name,
+            }));
+        }
+    }
+    let is_built_in = |names: &KindName| built_in().iter().any(|kind| kind.names() == *names);
+    found.retain(|names| is_built_in(names) || !names.api_version.starts_with("apps/"));
+    found.sort_by_cached_key(|names| !is_built_in(names));
+    Ok(found.into_iter().take(MAX_KINDS).collect())
+}
+
+fn allows(rules: &[ResourceRule], verb: &str, group: &str, plural: &str) -> bool {
+    rules.iter().any(|rule| {
+        let is_for_all = rule.resource_names.as_ref().is_none_or(Vec::is_empty);
+        is_for_all && has(&rule.verbs, verb) && covers(&rule.api_groups, group) && covers(&rule.resources, plural)
+    })
+}
+
+fn covers(names: &Option<Vec<String>>, wanted: &str) -> bool {
+    names.as_deref().is_some_and(|names| has(names, wanted))
+}
+
+fn has(names: &[String], wanted: &str) -> bool {
+    names.iter().any(|name| name == wanted || name == "*")
+}

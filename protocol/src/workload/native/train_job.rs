@@ -1,0 +1,151 @@
+//! The pods of a `TrainJob`: those of its runtime's JobSet, with the job's own settings and patches.
+//!
+//! It follows Kubeflow Trainer 2.3. Each attempt gets the result as a runtime of its own, so it does not matter which
+//! runtimes a cluster has.
+
+use serde_json::{Value, json};
+
+use super::complete::{DefaultRequests, add_requests};
+use crate::kinds::{Catalog, RUNTIME_API, RUNTIME_KIND, set_at};
+use crate::workload::{Companion, CompanionKind, SpecError};
+
+/// The label by which a runtime says what a job is for.
+const ROLE: &str = "trainer.kubeflow.org/trainjob-ancestor-step";
+/// The name of the container that trains, and of the job with MPI's workers.
+pub const NODE: &str = "node";
+
+/// Returns the kind and the name of the runtime that a TrainJob names.
+pub fn runtime_ref(job: &Value) -> (&str, &str) {
+    let reference = &job["spec"]["runtimeRef"];
+    (reference["kind"].as_str().unwrap_or(RUNTIME_KIND), reference["name"].as_str().unwrap_or_default())
+}
+
+/// Returns the runtime among the objects of a TrainJob.
+pub fn runtime_of(job: &Value, objects: &[Companion]) -> Option<Value> {
+    let name = runtime_ref(job).1;
+    objects.iter().find(|object| object.kind == CompanionKind::TrainingRuntime && object.name == name)?.object()
+}
+
+/// Adds the runtime that a TrainJob names to its objects, unless they have it.
+pub(super) fn add_runtime(job: &Value, catalog: &Catalog, objects: &mut Vec<Companion>) {
+    let name = runtime_ref(job).1;
+    let Some(spec) = runtime_of(job, objects).is_none().then(|| catalog.runtime(name)).flatten() else { return };
+    // An exported workload has only the digest.
+    objects.retain(|object| object.kind != CompanionKind::TrainingRuntime);
+    let runtime = json!({"apiVersion": RUNTIME_API, "kind": RUNTIME_KIND, "metadata": {"name": name}, "spec": **spec});
+    objects.extend(Companion::new(&runtime));
+}
+
+/// Moves an error in the JobSet to the field of the TrainJob that leads there.
+pub fn in_runtime(error: SpecError) -> SpecError {
+    let problem =
+        format!("in spec.template.{} of its runtime, with the job's settings: {}", error.field, error.problem);
+    SpecError { field: "spec.runtimeRef".into(), problem }
+}
+
+/// Returns the JobSet that a TrainJob stands for.
+pub(super) fn job_set(job: &Value, objects: &[Companion]) -> Result<Value, SpecError> {
+    let error = |field: &str, problem: String| SpecError { field: field.into(), problem };
+    let runtime = runtime_of(job, objects).ok_or_else(|| {
+        let problem = format!(
+            "there is no training runtime {:?}: submit it with the job, or have an administrator add it with \
+             `tidewater kinds apply`",
+            runtime_ref(job).1
+        );
+        error("spec.runtimeRef.name", problem)
+    })?;
+    let trainer = &job["spec"]["trainer"];
+    if !trainer["numNodes"].is_null() && trainer["numNodes"].as_u64().is_none_or(|nodes| nodes == 0) {
+        return Err(error("spec.trainer.numNodes", "write a whole number above 0, without quotes".into()));
+    }
+    let mut set = json!({"apiVersion": "jobset.x-k8s.io/v1alpha2", "kind": "JobSet", "metadata": {}, "spec": {}});
+    let patches = job["spec"]["runtimePatches"].as_array().into_iter().flatten();
+    for template in
+        [&runtime["spec"]["template"]].into_iter().chain(patches.map(|patch| &patch["trainingRuntimeSpec"]["template"]))
+    {
+        for part in ["metadata", "spec"] {
+            merge(&mut set[part], &template[part]);
+        }
+    }
+    let policy = &runtime["spec"]["mlPolicy"];
+    for replicated in set.pointer_mut("/spec/replicatedJobs").and_then(Value::as_array_mut).into_iter().flatten() {
+        apply_settings(replicated, trainer, policy);
+    }
+    Ok(set)
+}
+
+fn apply_settings(replicated: &mut Value, trainer: &Value, policy: &Value) {
+    let role = replicated["template"]["metadata"]["labels"][ROLE].clone();
+    let is_trainer = role == "trainer";
+    let is_mpi_worker = !policy["mpi"].is_null() && replicated["name"] == NODE;
+    let launcher_trains = policy["mpi"]["runLauncherAsNode"] == true;
+    let count = match trainer["numNodes"].as_u64() {
+        Some(nodes) if is_mpi_worker && launcher_trains => json!((nodes - 1).max(1)),
+        Some(nodes) if is_mpi_worker || (is_trainer && policy["mpi"].is_null()) => json!(nodes),
+        _ if is_trainer && !policy.is_null() => policy["numNodes"].clone(),
+        _ => replicated["template"]["spec"]["parallelism"].clone(),
+    };
+    let count = if count.is_null() { json!(1) } else { count };
+    set_at(replicated, "/template/spec/parallelism", count.clone());
+    set_at(replicated, "/template/spec/completions", count);
+    if !role.is_null() {
+        set_at(replicated, "/replicas", json!(1));
+    }
+    let Some(template) = replicated.pointer_mut("/template/spec/template") else { return };
+    let containers = template.pointer_mut("/spec/containers").and_then(Value::as_array_mut);
+    for container in containers.into_iter().flatten().filter(|container| container["name"] == NODE) {
+        if is_trainer {
+            merge(
+                container,
+                &json!({"image": trainer["image"], "command": trainer["command"], "args": trainer["args"]}),
+            );
+        }
+        if is_trainer || (is_mpi_worker && launcher_trains) {
+            let resources = if policy.is_null() { &Value::Null } else { &trainer["resourcesPerNode"] };
+            merge(container, &json!({"env": trainer["env"], "resources": resources}));
+        }
+    }
+    add_requests(template, DefaultRequests::default());
+}
+
+/// Merges a patch as Kubernetes' strategic merge does. `null` changes nothing.
+fn merge(value: &mut Value, patch: &Value) {
+    let Value::Object(changes) = patch else {
+        if !patch.is_null() {
+            value.clone_from(patch);
+        }
+        return;
+    };
+    if !value.is_object() {
+        *value = json!({});
+    }
+    for (name, change) in changes.iter().filter(|(_, change)| !change.is_null()) {
+        match (merge_key(name), &mut value[name], change) {
+            (Some(key), Value::Array(items), Value::Array(changes)) => merge_list(items, changes, key),
+            (_, field, _) => merge(field, change),
+        }
+    }
+}
+
+fn merge_list(items: &mut Vec<Value>, changes: &[Value], key: &str) {
+    let mut positions: std::collections::HashMap<String, usize> =
+        items.iter().enumerate().map(|(position, item)| (item[key].to_string(), position)).collect();
+    for change in changes {
+        let position = *positions.entry(change[key].to_string()).or_insert(items.len());
+        match items.get_mut(position) {
+            // A variable has either a value or a source.
+            Some(item) if change.get("value").or(change.get("valueFrom")).is_some() => item.clone_from(change),
+            Some(item) => merge(item, change),
+            None => items.push(change.clone()),
+        }
+    }
+}
+
+fn merge_key(list: &str) -> Option<&'static str> {
+    match list {
+        "replicatedJobs" | "containers" | "initContainers" | "env" | "volumes" | "imagePullSecrets"
+        | "schedulingGates" => Some("name"),
+        "volumeMounts" => Some("mountPath"),
+        _ => None,
+    }
+}

@@ -42,6 +42,7 @@ mod histories;
 mod hub;
 mod install;
 mod issuers;
+mod kinds;
 mod kubectl;
 mod kubernetes;
 mod landing;
@@ -185,9 +186,11 @@ const TESTS: &[(&str, Test)] = &[
     ("upkeep::processes_survive_ca_replacement", upkeep::ca::of_processes),
     ("upkeep::pods_survive_ca_replacement", upkeep::ca::of_kubernetes),
     ("upkeep::replaced_user_ca_is_rejected", upkeep::ca::of_users),
+    ("kinds::built_in_kinds_survive_losses_and_preemption", kinds::lifecycle::of_kubernetes_and_kuberay),
     ("damage::truncated_log_is_repaired_or_rejected", damage::shortened),
     ("damage::a_flipped_bit_is_never_served", damage::flipped),
     ("damage::corrupt_agent_journal_never_duplicates_attempts", damage::journal),
+    ("kinds::services_scale_and_roll_out_within_quota", kinds::serving::scale_and_roll_out),
     ("certificates::agent_cannot_impersonate_another_cluster", certificates::other_cluster),
     ("certificates::replica_from_another_ca_is_rejected", certificates::other_authority),
     ("certificates::replica_with_wrong_certificate_fails_to_start", certificates::other_replica),
@@ -196,6 +199,7 @@ const TESTS: &[(&str, Test)] = &[
     ("budgets::bound_the_cost_of_all_routes", budgets::of_all_routes),
     ("budgets::lists_and_watches_do_not_load_the_archive", budgets::is_not_loaded),
     ("users::jobs_have_isolated_files_and_environment", users::separated),
+    ("kinds::invented_kind_runs_without_code", kinds::added::run_without_code),
     ("nodes::gpu_fault_is_reported_as_failure_cause", nodes::fault),
     ("nodes::idle_job_beside_busy_one_times_out", nodes::idle_timeout),
     ("nodes::rejected_nodes_report_reason", nodes::refused),
@@ -243,6 +247,9 @@ const BEFORE_RELEASE: &[(&str, Test)] = &[
     ("grace::ray_and_spark_processes_save_state", grace::of_frameworks),
     ("grace::jobs_save_state_in_pods", grace::in_pods),
     ("grace::spark_saves_state_in_pods", grace::of_spark_in_pods),
+    ("kinds::operators_survive_losses_and_preemption", kinds::lifecycle::of_other_operators),
+    ("kinds::leader_worker_set_scales_and_rolls_out", kinds::serving::of_leader_worker_sets),
+    ("kinds::pytorch_job_and_job_set_train_in_pods", kinds::training::in_real_pods),
     ("torch::lightning_and_accelerate_form_one_group", torch::with_trainers),
 ];
 

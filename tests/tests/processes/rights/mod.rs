@@ -5,6 +5,8 @@
 //! kwok simulates the nodes, and this test the operators of Ray and Spark. Some requests (`get`)
 //! are only necessary after a restart, so the agent is killed while all workloads run.
 
+mod kinds;
+
 use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
@@ -129,7 +131,7 @@ pub fn finds_faults(_: &TestEnvironment) -> anyhow::Result<TestResult> {
 /// An agent with the rights of `deploy/agent/access` needs all of them, and no more.
 pub fn all_and_no_more(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     let binaries = programs(&[Settings::with_fake_nodes("").tools(), vec![Tool::Kubectl]].concat())?;
-    let definitions = binaries.operators_resources()?;
+    let definitions = [binaries.operators_resources()?, kinds::crds().into()].concat();
     let runtime = runtime()?;
     let settings = Settings { audit: Audit::Everything, ..Settings::with_fake_nodes(test_env.path("plane")) };
     let plane = runtime.block_on(async {
@@ -166,6 +168,8 @@ pub fn all_and_no_more(test_env: &TestEnvironment) -> anyhow::Result<TestResult>
     })?;
     let mut node = scene.node(port)?;
     scene.begin()?;
+    let user = Kubectl::at(test_env, &binaries, &scene.api.places()[0])?;
+    scene.begin_kinds(&user)?;
     federation.kill_agent(0);
     federation.start_agent(0)?;
     scene.until("what was under way to be found again", || {
@@ -176,6 +180,7 @@ pub fn all_and_no_more(test_env: &TestEnvironment) -> anyhow::Result<TestResult>
         let kinds = ["jobs", "services", "rayjobs", "configmaps", "sparkapplications", "resourceclaimtemplates"];
         Ok((refreshed && kinds.into_iter().all(found)).then_some(()))
     })?;
+    scene.end_kinds(&user)?;
     scene.end()?;
     node.terminate()?;
     let used = scene.used()?;
@@ -239,7 +244,7 @@ impl Scenario<'_> {
             let error = result.err().with_context(|| format!("request {place} was not denied"))?;
             ensure!(format!("{error:#}").contains(expected), "request {place}: {error:#}");
         }
-        Ok(())
+        self.objects_of_others_are_safe(&agent)
     }
 }
 

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::document::parse_json;
 use super::format::json_response;
-use super::kinds::{KINDS, Kind, all_kinds, root};
+use super::kinds::{KINDS, Kind, Verb, all_kinds, root};
 use super::protobuf::from_protobuf;
 use crate::Api;
 use crate::body::RequestBody;
@@ -126,6 +126,7 @@ fn routed<'a>(kinds: &[&Kind], plural: &'a str) -> &'a str {
 }
 
 fn route_of_resource<'a>(api: &'a Api, kinds: &[&Kind], attributes: &Attributes) -> Result<&'a Route, ApiError> {
+    let can_scale = kinds.iter().any(|kind| kind.plural == attributes.resource && kind.verbs.contains(&Verb::GetScale));
     match (attributes.verb.as_str(), routed(kinds, &attributes.resource), attributes.subresource.as_str()) {
         // Only an admin of everything may do this.
         ("*", ..) | (_, "*", _) => find(api, "get", "backups"),
@@ -141,8 +142,9 @@ fn route_of_resource<'a>(api: &'a Api, kinds: &[&Kind], attributes: &Attributes)
         ("create", "workloads", "rerun") => find(api, "rerun", "workloads"),
         // Discovery lists only kinds of objects, so kubectl leaves the group in this name.
         ("create", "submissions" | "submissions.tidewater.dev", "") => find(api, "create", "workloads"),
+        (verb @ ("get" | "update" | "patch"), resource, "scale") if can_scale => find(api, verb, resource),
         (verb, resource, "")
-        | (verb @ ("get" | "update" | "patch"), resource, "status" | "scale")
+        | (verb @ ("get" | "update" | "patch"), resource, "status")
         | (verb @ "get", resource, "log")
         | (verb @ ("get" | "list"), resource @ "clusters", "nodes") => find(api, verb, resource),
         (verb, resource, part) => Err(ApiError::NotFound(format!("nobody can {verb} {resource}/{part} here"))),

@@ -51,9 +51,25 @@ pub fn object(plural: &str, name: &str) -> Option<Value> {
                 "mainApplicationFile": "local:///a.py", "driver": {}, "executor": {}});
             ("sparkoperator.k8s.io/v1beta2", "SparkApplication", spec)
         }
+        "pods" => ("v1", "Pod", template["spec"].clone()),
+        "deployments" => {
+            let template =
+                json!({"metadata": {"labels": {"a": "b"}}, "spec": {"containers": template["spec"]["containers"]}});
+            ("apps/v1", "Deployment", json!({"selector": {"matchLabels": {"a": "b"}}, "template": template}))
+        }
+        "flocks" => ("birds.example/v1", "Flock", json!({"template": template})),
         _ => return None,
     };
     Some(json!({"apiVersion": version, "kind": kind, "metadata": {"name": name}, "spec": spec}))
+}
+
+/// Returns the definition of `flocks`.
+pub fn added_kind() -> Value {
+    let spec = json!({
+        "apiVersion": "birds.example/v1", "kind": "Flock", "plural": "flocks", "operator": "the shepherd",
+        "serving": {"replicas": "/spec/replicas"}, "groups": [{"template": "/spec/template"}],
+    });
+    json!({"apiVersion": "tidewater.dev/v1", "kind": "WorkloadKind", "metadata": {"name": "flocks.birds.example"}, "spec": spec})
 }
 
 fn joined(count: usize, item: impl Fn(usize) -> String) -> String {

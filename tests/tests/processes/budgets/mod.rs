@@ -106,11 +106,15 @@ pub fn of_all_routes(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     let table = api::routes::table();
     let mut routes: Vec<_> = table.all().filter(|route| !route.method.is_safe()).collect();
     routes.sort_by_key(|route| (&route.path, route.method.as_str()));
-    let path_of =
-        |route: &api::routes::Route| route.path.replace("{namespace}", "default").replace("{name}", route.kind);
+    capped.federation.api.post("/apis/tidewater.dev/v1/workloadkinds", &bodies::added_kind())?;
+    let kind_of = |route: &api::routes::Route| if route.path.contains("{plural}") { "flocks" } else { route.kind };
+    let path_of = |route: &api::routes::Route| {
+        let path = route.path.replace("{group}/{version}", "birds.example/v1").replace("{plural}", kind_of(route));
+        path.replace("{namespace}", "default").replace("{name}", kind_of(route))
+    };
     let is_submission = |path: &str| path == "/apis/tidewater.dev/v1/workloads" || path.ends_with("/submissions");
     for route in routes.iter().filter(|route| route.verb == "create" && !is_submission(&route.path)) {
-        if let Some(object) = bodies::object(route.kind, route.kind) {
+        if let Some(object) = bodies::object(kind_of(route), kind_of(route)) {
             let created = capped.send(Method::POST, &path_of(route), JSON, object.to_string())?;
             ensure!(created.code == 201, "{}: {}", route.path, created.text);
         }
@@ -119,8 +123,8 @@ pub fn of_all_routes(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     for route in &routes {
         let path = path_of(route) + "?dryRun=All&fieldManager=test";
         let media_type = if route.method == Method::PATCH { "application/merge-patch+json" } else { JSON };
-        let mut object =
-            bodies::object(route.kind, if route.verb == "create" { "new" } else { route.kind }).unwrap_or_default();
+        let mut object = bodies::object(kind_of(route), if route.verb == "create" { "new" } else { kind_of(route) })
+            .unwrap_or_default();
         if route.method == Method::PUT && !object.is_null() {
             object = capped.federation.api.get(&path)?;
         }

@@ -75,8 +75,8 @@ impl<'w> Kubectl<'w> {
 
     /// Runs a command with these objects on its standard input (`-f -`).
     pub fn give(&self, arguments: &[&str], objects: &[Value]) -> anyhow::Result<String> {
-        let list = json!({"apiVersion": "v1", "kind": "List", "items": objects});
-        self.run_with(arguments, &list.to_string())
+        // For a List, kubectl would download the schemas of all kinds, which a busy API server takes too long to build.
+        self.run_with(arguments, &objects.iter().map(|object| format!("{object}\n")).collect::<String>())
     }
 
     fn run_with(&self, arguments: &[&str], input: &str) -> anyhow::Result<String> {

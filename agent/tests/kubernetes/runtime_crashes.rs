@@ -77,7 +77,8 @@ pub fn dying(client: Client, at: usize, when: KillMoment) -> (Client, Arc<Notify
     let (count, dead) = (Arc::new(AtomicUsize::new(0)), Arc::new(Notify::new()));
     let told = dead.clone();
     let service = tower::service_fn(move |request: http::Request<Body>| {
-        let changes = request.method() != http::Method::GET;
+        // A review is a question.
+        let changes = request.method() != http::Method::GET && !request.uri().path().ends_with("rulesreviews");
         let number = if changes { count.fetch_add(1, Ordering::SeqCst) } else { count.load(Ordering::SeqCst) };
         let dies = (changes && number >= at) || number > at;
         let (client, dead) = (client.clone(), dead.clone());

@@ -102,7 +102,8 @@ fn is_other(object: &Object<'_>, catalog: &Catalog) -> bool {
 
 /// Returns true for a Kubernetes object that is a job, or that is meant to be one and has a wrong `apiVersion`.
 fn is_job(object: &Object<'_>, catalog: &Catalog) -> bool {
-    let (version, kind) = (object.text("apiVersion").unwrap_or_default(), object.text("kind").unwrap_or_default());
+    let version = object.text("apiVersion").unwrap_or_default();
+    let kind = object.text("kind").unwrap_or_default();
     is_native(kind) || catalog.kind(version, kind).is_some()
 }
 

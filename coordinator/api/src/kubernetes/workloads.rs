@@ -76,7 +76,8 @@ pub fn check_writable(call: &Call, copy: &WorkloadCopy) -> Result<(), ApiError> 
     if !matches!(call.kind.store, Store::Workloads(Projection::Pods)) || is_bare_pod(&copy.workload) {
         return Ok(());
     }
-    let (pod, workload) = (&call.name, &copy.workload.key);
+    let pod = &call.name;
+    let workload = &copy.workload.key;
     Err(ApiError::MethodNotAllowed(format!("pod {pod} can only show a workload: change or delete {workload} instead")))
 }
 

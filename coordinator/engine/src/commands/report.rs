@@ -220,7 +220,8 @@ fn apply_resize_report(workload: &mut Workload, resized: &Resized, now: UnixMs) 
     let missing = attempt.apply_size_report(resized, &workload.spec, now);
     let attempt = attempt.number;
     if !missing.is_empty() {
-        let (members, size) = (all_members(&missing), workload.resizable_members());
+        let members = all_members(&missing);
+        let size = workload.resizable_members();
         workload.remember(TimelineEvent::Missing { attempt, members, size }, now);
     }
 }

@@ -81,7 +81,8 @@ impl CommandContext<'_> {
         if count == 0 || !is_current || !keeps_some || !beyond(&report.spare, &attempt.placement).is_empty() {
             return;
         }
-        let (cluster, attempt) = (attempt.cluster.clone(), attempt.number);
+        let cluster = attempt.cluster.clone();
+        let attempt = attempt.number;
         if let Some(number) = self.next_number(&cluster) {
             self.resize(key, number, (&[], &report.spare), |workload| {
                 Some(TimelineEvent::GaveBack { attempt, members: count, size: workload.resizable_members() })

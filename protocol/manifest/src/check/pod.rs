@@ -23,7 +23,8 @@ pub(super) enum Additions {
 
 /// Checks a template whose fields have the right types.
 pub(super) fn check(template: &Value, path: &str, additions: Additions, errors: &mut Errors) {
-    let (is_complete, has_all_volumes) = (additions != Additions::NamesAndImages, additions == Additions::Nothing);
+    let is_complete = additions != Additions::NamesAndImages;
+    let has_all_volumes = additions == Additions::Nothing;
     errors.labels(&format!("{path}.metadata.labels"), &template["metadata"]["labels"]);
     let (spec, path) = (&template["spec"], format!("{path}.spec"));
     errors.labels(&format!("{path}.nodeSelector"), &spec["nodeSelector"]);

@@ -215,7 +215,8 @@ impl Follower<'_> {
     /// Returns the attempt's objects. Requests those that no watch has reported now and then.
     async fn objects(&mut self, pause: &mut Duration) -> Result<AttemptObjects, AttemptState> {
         let (seen, attempt) = (&self.context.shared.seen, self.context.attempt);
-        let (context, manifests) = (self.context, self.manifests);
+        let context = self.context;
+        let manifests = self.manifests;
         let own_objects = || context.read("reading the owners of its pods", || own_objects(context, manifests));
         let objects = own_objects().await?;
         let unseen: Vec<&Manifest> = self.manifests.owners().filter(|m| !objects.has(m.kind, &m.name)).collect();

@@ -84,7 +84,8 @@ pub(super) async fn read_nodes(
     order: &LaunchOrder,
     launch_context: &mut LaunchContext,
 ) -> Result<(), AttemptState> {
-    let (shared, follows_plan) = (&context.shared, launch_context.follows_plan);
+    let shared = &context.shared;
+    let follows_plan = launch_context.follows_plan;
     let names = if follows_plan { nodes::needed(order, &shared.nodes) } else { nodes::all(order) };
     let placed = nodes::read(context, names).await?;
     launch_context.gang_devices = devices::find(context, order, &placed).await?;

@@ -57,7 +57,8 @@ impl Observed<'_> {
         });
         let has_status =
             observed_root(self.manifests, self.objects)["status"].as_object().is_some_and(|all| !all.is_empty());
-        let (operator, object) = (&kind.operator, format!("{} {name}", kind.kind));
+        let operator = &kind.operator;
+        let object = format!("{} {name}", kind.kind);
         let waiting_for = match unlisted {
             Some(owner) => format!(
                 "pods of {object}: those that exist belong to a {owner}, which spec.children of WorkloadKind {} must list",

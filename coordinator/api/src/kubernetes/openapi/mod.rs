@@ -58,7 +58,8 @@ async fn v3_index(api: Api) -> Result<Json<Value>, ApiError> {
     let kinds = all_kinds(&api).await?;
     let paths = described(&kinds).filter(|api_version| is_offered(&api, api_version)).map(|api_version| {
         // Clients cache a document for as long as its URL stays the same.
-        let (root, hash) = (root(api_version), crc32fast::hash(v3(&kinds, api_version).to_string().as_bytes()));
+        let root = root(api_version);
+        let hash = crc32fast::hash(v3(&kinds, api_version).to_string().as_bytes());
         (root[1..].to_owned(), json!({"serverRelativeURL": format!("/openapi/v3{root}?hash={hash:08X}")}))
     });
     Ok(Json(json!({"paths": paths.collect::<Map<_, _>>()})))

@@ -13,7 +13,7 @@ use protocol::control::{
 use protocol::errors::FailureClass;
 use protocol::ids::{AttemptId, CommandNumber, Incarnation, MonotonicMs, ReplicaId, Term, UnixMs};
 
-use super::attempt::{Assignment, ChangeRecording, Launched, Progress, TrackedAttempt};
+use super::attempt::{Assignment, ChangeRecording, Launched, Progress, TrackedAttempt, plain_report};
 use super::errors::{OpenError, StepError};
 use super::fence;
 use super::inbox::{Inbox, PendingCommand, Receipt};
@@ -119,16 +119,7 @@ impl Agent {
                 (state, Some(order))
             }
         };
-        let report = AttemptReport {
-            attempt,
-            revision: unix.0,
-            state,
-            resized: None,
-            landed: vec![],
-            at: unix,
-            progress: None,
-            object: None,
-        };
+        let report = plain_report(attempt, unix.0, state, unix);
         self.insert_record(report, None, stop, out)
     }
 
@@ -363,21 +354,7 @@ impl Agent {
         out: &mut Vec<Output>,
     ) -> Result<(), JournalError> {
         let revision = self.records.get(&attempt).map_or(0, |r| r.progress.report.revision) + 1;
-        self.insert_record(
-            AttemptReport {
-                attempt,
-                revision,
-                state,
-                resized: None,
-                landed: vec![],
-                at: unix,
-                progress: None,
-                object: None,
-            },
-            launched,
-            stop,
-            out,
-        )
+        self.insert_record(plain_report(attempt, revision, state, unix), launched, stop, out)
     }
 
     fn insert_record(

@@ -81,6 +81,11 @@ pub(super) fn is_terminating(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_some()
 }
 
+/// Returns true for a deleted pod that may still run on its node.
+pub(super) fn is_ending(pod: &Pod) -> bool {
+    is_terminating(pod) && !has_ended(pod) && node_of(pod).is_some()
+}
+
 /// Returns whether a container of a deleted pod ended by SIGKILL, and not for lack of memory, or outlasted its grace
 /// period. Then the kubelet signals its first process, such as Spark's JVM, whose orderly exit kills the others.
 /// `before` is the pod as it was last seen.

@@ -7,7 +7,9 @@ use super::super::manifests::Manifests;
 use super::super::nodes::NodeTroubles;
 use super::super::observed::AttemptObjects;
 use super::super::pod_wait::{self, Blame, Limit, Patience, PodWait};
-use super::super::pods::{group_of, has_ended, has_gate, is_terminating, name_of, node_of, phase, true_condition};
+use super::super::pods::{
+    group_of, has_ended, has_gate, is_ending, is_terminating, name_of, node_of, phase, true_condition,
+};
 use super::super::waits::{Subject, Wait};
 use super::lineage::Ancestry;
 use super::{Defined, observed_root};
@@ -149,8 +151,7 @@ impl Observed<'_> {
     fn wait_of_member(&self, pod: &Pod) -> Option<PodWait> {
         let mut wait = self.pod_wait(pod)?;
         if has_gate(pod) && !self.has_ending_pods() {
-            let is_stranded = |pod: &Pod| is_terminating(pod) && !has_ended(pod) && node_of(pod).is_some();
-            let why = match self.has_unconfirmed_pods || self.objects.pods.values().any(is_stranded) {
+            let why = match self.has_unconfirmed_pods || self.objects.pods.values().any(is_ending) {
                 true => "an earlier pod may still run on a node that does not respond",
                 false => "if this lasts, its operator creates more pods than the definition of its kind counts",
             };
@@ -170,10 +171,7 @@ impl Observed<'_> {
     /// Returns true if a pod is being deleted on a node that responds.
     fn has_ending_pods(&self) -> bool {
         let responds = |node: &str| !matches!(self.nodes.get(node), Some(NodeHealth::Lost(_)));
-        self.objects
-            .pods
-            .values()
-            .any(|pod| is_terminating(pod) && !has_ended(pod) && node_of(pod).is_some_and(responds))
+        self.objects.pods.values().any(|pod| is_ending(pod) && node_of(pod).is_some_and(responds))
     }
 }
 

@@ -27,7 +27,7 @@ use super::super::labels::attempt_selector;
 use super::super::manifests::Manifests;
 use super::super::observed::{AttemptObjects, trimmed};
 use super::super::ownership::retain_own_pods;
-use super::super::pods::{group_of, has_ended, has_gate, is_terminating, name_of, node_of};
+use super::super::pods::{group_of, has_ended, has_gate, is_ending, is_terminating, name_of, node_of};
 use super::super::refusal::{RefusalClock, RefusedPod, refused_pods};
 use super::super::run_policy::slots::unconfirmed;
 use super::context::AttemptContext;
@@ -164,7 +164,6 @@ impl Gate<'_> {
     /// Returns true while a pod of an operator's job may still run although it is replaced. Which of the new pods takes
     /// its place is unknown, so all of them wait.
     fn awaits_predecessors(&self, objects: &AttemptObjects) -> bool {
-        let is_ending = |pod: &Pod| is_terminating(pod) && !has_ended(pod) && node_of(pod).is_some();
         let departed = || self.context.shared.seen.departed(self.context.attempt);
         self.manifests.defined.is_some()
             && (objects.pods.values().any(is_ending) || !unconfirmed(objects.pods.values(), departed()).is_empty())

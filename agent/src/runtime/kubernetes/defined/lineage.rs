@@ -10,7 +10,7 @@ use super::super::manifests::Manifests;
 use super::super::observed::AttemptObjects;
 use super::super::pods::has_gate;
 
-/// What is known about the owners of an attempt's pods, by UID.
+/// The known owners of an attempt's pods, by UID.
 pub type Lineage = BTreeMap<String, Ancestry>;
 
 /// The relation of a pod's owner to the attempt's object.

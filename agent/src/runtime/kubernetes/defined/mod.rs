@@ -20,7 +20,7 @@ use super::kinds::{Kind, Manifest};
 use super::manifests::Manifests;
 use super::observed::AttemptObjects;
 
-/// What an attempt keeps of its definition.
+/// The parts of its definition that an attempt keeps.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Defined {
     pub kind: KindSpec,

@@ -40,7 +40,7 @@ pub(super) async fn open(shared: &Shared, attempt: AttemptId) -> Result<Page, Pa
     let order = record.order.ok_or(PageError::NoAttempt)?;
     let PageServer { name: whose, group, port } = server(&order.spec)?;
     let objects = shared.seen.objects(attempt);
-    // The head of a RayService that was changed is in a group of another name.
+    // Each revision of a RayService's head template has a group of its own.
     let renamed = GroupName::new(group)
         .ok()
         .zip(order.spec.manifest.as_ref())

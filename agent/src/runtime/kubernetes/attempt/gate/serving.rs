@@ -33,7 +33,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Spare {
     /// Since when each group has had some.
     idle_since: BTreeMap<GroupName, Instant>,
-    /// Those that were offered, and when. They get no pod meanwhile.
+    /// The members on offer to the coordinator, and since when. They get no pod meanwhile.
     offer: Option<(Vec<GroupPlacement>, Instant)>,
 }
 

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use protocol::control::GroupPlacement;
 use protocol::ids::{CommandNumber, GroupName};
 
-/// What the tasks of a serving attempt tell each other.
+/// The state that the tasks of a serving attempt share.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Rollout {
     /// The revision that the object has. `None` until it was read.

@@ -82,9 +82,7 @@ impl Scenario<'_> {
         let wanted =
             CUSTOM.map(|(.., plural)| ("get", plural)).into_iter().chain(SERVING.map(|plural| ("update", plural)));
         for (verb, plural) in wanted.chain([("get", "replicasets")]) {
-            self.until(&format!("{verb} {plural}"), || {
-                Ok(self.used()?.iter().any(|(right, _)| right.verb == verb && right.resource == plural).then_some(()))
-            })?;
+            self.until_used(verb, plural)?;
         }
         user.run(&["delete", "workloads", "--all", "--namespace", NAMESPACE]).map(drop)
     }

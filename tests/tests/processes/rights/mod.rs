@@ -32,6 +32,8 @@ const SPARK: &str = "sparkapplications.sparkoperator.k8s.io";
 /// The prefix of the node whose devices are allocated by claims. The node role belongs to the first
 /// one by name.
 const CLAIMABLE: &str = "with-claims";
+/// The workload that runs there.
+const CLAIMED: &str = "claimed";
 
 /// A verb on a resource.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -170,16 +172,14 @@ pub fn all_and_no_more(test_env: &TestEnvironment) -> anyhow::Result<TestResult>
     scene.begin()?;
     let user = Kubectl::at(test_env, &binaries, &scene.api.places()[0])?;
     scene.begin_kinds(&user)?;
+    scene.begin_claimed()?;
     federation.kill_agent(0);
     federation.start_agent(0)?;
-    scene.until("what was under way to be found again", || {
-        let used = scene.used()?;
-        let found = |resource: &str| used.iter().any(|(right, _)| right.verb == "get" && right.resource == resource);
-        // Secrets with tokens are updated without a previous read.
-        let refreshed = used.iter().any(|(right, _)| right.verb == "update" && right.resource == "secrets");
-        let kinds = ["jobs", "services", "rayjobs", "configmaps", "sparkapplications", "resourceclaimtemplates"];
-        Ok((refreshed && kinds.into_iter().all(found)).then_some(()))
-    })?;
+    for resource in ["jobs", "services", "rayjobs", "configmaps", "sparkapplications", "resourceclaimtemplates"] {
+        scene.until_used("get", resource)?;
+    }
+    // Secrets with tokens are updated without a previous read.
+    scene.until_used("update", "secrets")?;
     scene.end_kinds(&user)?;
     scene.end()?;
     node.terminate()?;
@@ -286,7 +286,7 @@ fn workloads() -> [(&'static str, &'static str, Value); 6] {
             "spark",
             json!({"spark": {"image": "none", "main": "local:///pi.py", "driver": each, "executors": group("e", 1)}}),
         ),
-        ("claims", "claimed", json!({"batch": {"image": "none", "command": ["work"], "groups": [with_gpu]}})),
+        ("claims", CLAIMED, json!({"batch": {"image": "none", "command": ["work"], "groups": [with_gpu]}})),
         (
             "plain",
             "plain",
@@ -333,6 +333,12 @@ impl Scenario<'_> {
         Ok(node)
     }
 
+    fn until_used(&self, verb: &str, resource: &str) -> anyhow::Result<()> {
+        let is_used = |(right, _): &(Right, bool)| right.verb == verb && right.resource == resource;
+        self.until(&format!("{verb} {resource}"), || Ok(self.used()?.iter().any(is_used).then_some(())))
+            .with_context(|| self.tidewater(&["get", "--all-namespaces", "--output", "wide"]).unwrap_or_default())
+    }
+
     /// Polls until `look` returns a value. Fails if a request of the agent was forbidden.
     fn until<T>(&self, what: &str, mut look: impl FnMut() -> anyhow::Result<Option<T>>) -> anyhow::Result<T> {
         let began = Instant::now();
@@ -346,8 +352,8 @@ impl Scenario<'_> {
         }
     }
 
-    /// Submits all workloads, and waits until all are in progress. The batch job waits for its
-    /// quota, the one with a claim for its device class, and the others for their operators.
+    /// Submits the workloads, and waits until they are in progress. The batch job waits for its
+    /// quota, and the others for their operators.
     fn begin(&self) -> anyhow::Result<()> {
         let namespace = |name: &str| json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}});
         let quota = json!({
@@ -385,15 +391,7 @@ impl Scenario<'_> {
             let quota = self.kubectl.get(&["resourcequota", "few", "--namespace", "crowded"])?;
             Ok(quota["status"]["used"].is_object().then_some(()))
         })?;
-        for (namespace, name, spec) in workloads() {
-            let manifest = json!({
-                "apiVersion": "tidewater.dev/v1", "kind": "Workload",
-                "metadata": {"name": name, "namespace": namespace}, "spec": spec,
-            });
-            // JSON is valid YAML.
-            let file = self.test_env.write(&format!("{name}.yaml"), &manifest.to_string())?;
-            self.tidewater(&["submit", "-f", &file])?;
-        }
+        self.submit(|name| name != CLAIMED)?;
         self.until("the quota to be told", || {
             let told = self.tidewater(&["why", "batch", "--namespace", "crowded"])?;
             Ok(told.contains("exceeded quota").then_some(()))
@@ -448,8 +446,26 @@ impl Scenario<'_> {
         })?;
         self.until("quotas to be looked at", || {
             Ok(self.used()?.iter().any(|(right, _)| right.resource == "resourcequotas").then_some(()))
-        })?;
+        })
+    }
+
+    /// Submits the workload whose device class is missing. Its attempt lasts only a minute, so it comes last.
+    fn begin_claimed(&self) -> anyhow::Result<()> {
+        self.submit(|name| name == CLAIMED)?;
         self.one("resourceclaims.resource.k8s.io", "claims").map(drop)
+    }
+
+    fn submit(&self, is_wanted: fn(&str) -> bool) -> anyhow::Result<()> {
+        for (namespace, name, spec) in workloads().into_iter().filter(|(_, name, _)| is_wanted(name)) {
+            let manifest = json!({
+                "apiVersion": "tidewater.dev/v1", "kind": "Workload",
+                "metadata": {"name": name, "namespace": namespace}, "spec": spec,
+            });
+            // JSON is valid YAML.
+            let file = self.test_env.write(&format!("{name}.yaml"), &manifest.to_string())?;
+            self.tidewater(&["submit", "-f", &file])?;
+        }
+        Ok(())
     }
 
     /// Creates a pod of a Spark application, as its operator or driver would, and returns it.
@@ -469,7 +485,7 @@ impl Scenario<'_> {
     /// Ends all workloads, and waits until nothing of them remains.
     fn end(&self) -> anyhow::Result<()> {
         self.tidewater(&["cancel", "batch", "--namespace", "crowded"])?;
-        self.tidewater(&["cancel", "claimed", "--namespace", "claims"])?;
+        self.tidewater(&["cancel", CLAIMED, "--namespace", "claims"])?;
         let ray = json!({"jobDeploymentStatus": "Complete", "jobStatus": "SUCCEEDED"});
         self.say("rayjobs.ray.io", "fresh", ray)?;
         let spark = json!({"driverInfo": {}, "applicationState": {"state": "COMPLETED"}});

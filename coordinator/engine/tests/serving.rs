@@ -18,7 +18,7 @@ use protocol::workload::{Features, Framework, NativeManifest, WorkloadSpec};
 use serde_json::json;
 
 use crate::support::one_cluster::OneCluster;
-use crate::support::{cluster, info, key, report, script, uid};
+use crate::support::{cluster, info, key, node, report, resources, script, uid};
 
 const NAME: &str = "web";
 
@@ -30,12 +30,19 @@ fn manifest(replicas: u32, gpus: u32) -> NativeManifest {
     )
 }
 
-struct World(OneCluster);
+/// The cluster, and the name of the workload that its methods act on.
+struct World(OneCluster, String);
 
 impl World {
     /// Submits two replicas to a pool, in a cluster that serves these kinds.
     fn submitted(pool: &str, kinds: &[&str]) -> Self {
-        let mut world = Self(OneCluster::new(1, 8, &[("a", pool)], 0));
+        let mut world = Self::empty(pool, kinds);
+        world.submit(NAME, manifest(2, 1));
+        world
+    }
+
+    fn empty(pool: &str, kinds: &[&str]) -> Self {
+        let mut world = Self(OneCluster::new(1, 8, &[("a", pool)], 0), String::new());
         world.apply(Command::RaiseLevel { to: Level::LATEST }).unwrap();
         let kinds = kinds.iter().map(|kind| (*kind).to_owned()).collect();
         let info = ClusterInfo {
@@ -46,10 +53,28 @@ impl World {
         };
         let last_command = world.0.state.last_command(&info.name);
         world.apply(Command::Join { last_command, info, incarnation: Incarnation(1), attempts: vec![] }).unwrap();
+        world
+    }
+
+    fn submit(&mut self, name: &str, manifest: NativeManifest) {
+        self.1 = name.to_owned();
         let spec =
-            WorkloadSpec { manifest: Some(manifest(2, 1)), pool: Some(script::pool("a").into()), ..Default::default() };
-        world.apply(Command::Submit { key: key(NAME), uid: uid(NAME), spec: spec.into() }).unwrap();
-        world.plan();
+            WorkloadSpec { manifest: Some(manifest), pool: Some(script::pool("a").into()), ..Default::default() };
+        self.apply(Command::Submit { key: key(name), uid: uid(name), spec: spec.into() }).unwrap();
+        self.plan();
+    }
+
+    /// Starts a workload with one replica that has no GPU.
+    fn start_small(&mut self, name: &str) {
+        self.submit(name, manifest(1, 0));
+        self.report(&[("replicas", 1)], vec![]);
+    }
+
+    /// Returns an empty cluster with a large node of each of two models.
+    fn roomy(pool: &str) -> Self {
+        let mut world = Self::empty(pool, &["apps/v1/deployments"]);
+        let nodes = [("n0", "H100"), ("n1", "L4")].map(|(name, model)| node(name, Some(model), resources(400, 800, 8)));
+        world.0.fleet.set("eu-1", nodes.into());
         world
     }
 
@@ -67,7 +92,7 @@ impl World {
     }
 
     fn workload(&self) -> &Workload {
-        &self.0.state.workloads[&key(NAME)]
+        &self.0.state.workloads[&key(&self.1)]
     }
 
     fn plan(&mut self) {
@@ -80,7 +105,7 @@ impl World {
     fn revise(&mut self, replicas: u32, gpus: u32) -> Result<Outcome, Refusal> {
         let Workload { uid, version, spec, .. } = self.workload();
         self.apply(Command::Revise(Box::new(Revise {
-            key: key(NAME),
+            key: key(&self.1),
             uid: *uid,
             version: *version,
             manifest: manifest(replicas, gpus),
@@ -103,7 +128,7 @@ impl World {
         AttemptReport {
             object: Some(Box::new(object)),
             resized: sized_by.map(|number| Resized { number, settled: true, missing: vec![], leaving: vec![] }),
-            ..report(NAME, attempt.number.0, attempt.revision + 1, AttemptState::Running)
+            ..report(&self.1, attempt.number.0, attempt.revision + 1, AttemptState::Running)
         }
     }
 
@@ -127,7 +152,7 @@ impl World {
 
     fn why(&self) -> String {
         let OneCluster { state, fleet, memory, now_ms } = &self.0;
-        let why = engine::plan::explain(state, &fleet.capacity, memory, UnixMs(*now_ms), &key(NAME)).unwrap();
+        let why = engine::plan::explain(state, &fleet.capacity, memory, UnixMs(*now_ms), &key(&self.1)).unwrap();
         format!("{}. {}", why.summary, why.cures.join(". "))
     }
 }
@@ -200,6 +225,48 @@ fn pods_with_new_needs_get_a_new_group() {
     world.report(&[("replicas-r1", 2), ("replicas-r2", 1)], vec![]);
     world.plan();
     assert_eq!(world.members(), [("replicas-r1", 2), ("replicas-r2", 1)].into());
+}
+
+#[test]
+fn new_group_takes_a_model_with_quota() {
+    for (limited, other) in [("H100", "L4"), ("L4", "H100")] {
+        let mut world = World::roomy(&format!("{limited}=0/0"));
+        world.start_small(NAME);
+        world.revise(1, 1).unwrap();
+        world.plan();
+        let placement = &world.workload().live_attempt().unwrap().placement;
+        assert_eq!(placement.last().unwrap().sku.as_ref().map(|sku| sku.as_str()), Some(other));
+    }
+}
+
+#[test]
+fn large_growth_takes_several_plans() {
+    let mut world = World::roomy("gpu=0/8");
+    world.start_small(NAME);
+    world.revise(600, 0).unwrap();
+    let sizes = [(); 3].map(|()| {
+        world.report(&[("replicas", 600)], vec![]);
+        world.plan();
+        world.members()["replicas"]
+    });
+    assert_eq!(sizes, [257, 513, 600]);
+}
+
+#[test]
+fn services_that_cannot_grow_starve_no_other() {
+    let mut world = World::roomy("gpu=0/8");
+    let names = Vec::from_iter((0..40).map(|number| format!("web-{number}")));
+    names.iter().for_each(|name| world.start_small(name));
+    world.0.submit("hog", (2, 8), |spec| spec.batch.as_mut().unwrap().groups[0].gpu.clear());
+    world.plan();
+    for name in &names {
+        world.1.clone_from(name);
+        let needs_gpus = name != "web-39";
+        world.revise(2, needs_gpus.into()).unwrap();
+    }
+    world.report(&[("replicas", 2)], vec![]);
+    (0..2).for_each(|_| world.plan());
+    assert_eq!(world.members(), [("replicas", 2)].into());
 }
 
 #[test]

@@ -9,12 +9,14 @@
 //! back and forth.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use protocol::capacity::NodeState;
 use protocol::control::GroupPlacement;
 use protocol::ids::{NodeName, Term, Zone};
 use protocol::placement::{add, all_members, members, on_node};
 use protocol::pool::Amounts;
+use protocol::sku::Sku;
 use protocol::workload::{GroupNeed, Preemptible, Spread};
 
 use super::SchedulingPass;
@@ -31,7 +33,7 @@ use crate::placement::requirements::Requirements;
 use crate::placement::zones::requests_efa;
 use crate::quota::admission::AdmissionRequest;
 use crate::quota::ledger::Ledger;
-use crate::state::usage::{holds, needs};
+use crate::state::usage::{count_placed, holds, needs};
 use crate::state::{Attempt, QueueKey, Workload};
 
 /// The most members that are added in one round.
@@ -165,6 +167,26 @@ impl<'a> SchedulingPass<'a> {
         if lacks_object || !stay_with_gang(target, &mut need, workload, all) {
             return None;
         }
+        // A new group may choose among models, which differ in price and quota.
+        let is_affordable = |sku: Option<&Sku>| {
+            let mut more = Amounts::default();
+            count_placed(&one_of(&need, sku), 1, |resource, amount| more.add(resource, amount));
+            can_pay(target, workload, all, &one_of(&need, sku)) && has_quota(&self.ledger, &more)
+        };
+        if need.each.gpu_milli == 0 {
+            is_affordable(None).then_some(())?;
+        } else {
+            let accepted = || target.models().skus().filter(|sku| need.accepts(sku));
+            let affordable: Vec<Sku> = accepted().filter(|sku| is_affordable(Some(sku))).cloned().collect();
+            if affordable.is_empty() {
+                return None;
+            } else if need.prefers_models() {
+                need.skus.retain(|sku| affordable.contains(sku));
+            } else if affordable.len() < accepted().count() {
+                need.skus = affordable;
+                Arc::make_mut(need.constraints.get_or_insert_default()).has_equal_models = true;
+            }
+        }
         keep_off_gpu_nodes(target, workload, std::slice::from_mut(&mut need));
         let gang = std::slice::from_ref(&need);
         let is_apart = workload.spec.placement.spread == Spread::Nodes;
@@ -180,15 +202,15 @@ impl<'a> SchedulingPass<'a> {
         closed.into_iter().for_each(|(row, reserved)| target.free_capacity.reserve_for(row, reserved));
         let found = found?;
         let member = placement(target, &need, found.assignments.first()?);
-        // The model of a new group is known only now.
-        let more = holds([&member]);
-        if !can_pay(target, workload, all, &member) || !has_quota(&self.ledger, &more) {
-            return None;
-        }
         allocate(target, Some(workload), gang, &found.assignments);
-        self.ledger.allocate(&workload.pool, &more, admission.preemptible);
+        self.ledger.allocate(&workload.pool, &holds([&member]), admission.preemptible);
         Some(member)
     }
+}
+
+/// Returns a group on a model, before it has nodes.
+fn one_of(need: &GroupNeed, sku: Option<&Sku>) -> GroupPlacement {
+    GroupPlacement { group: need.name.clone(), each: need.each, sku: sku.cloned(), nodes: vec![] }
 }
 
 /// Keeps a new member on the architecture of the others, and in their zone: as a requirement if they use EFA, else

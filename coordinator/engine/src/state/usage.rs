@@ -53,7 +53,7 @@ fn count_needed(group: &GroupNeed, to: impl FnMut(Resource, u64)) {
     count(&group.each, group.count, group.skus.first().filter(|_| group.skus.len() == 1), to);
 }
 
-pub(super) fn count_placed(group: &GroupPlacement, members: u32, to: impl FnMut(Resource, u64)) {
+pub(crate) fn count_placed(group: &GroupPlacement, members: u32, to: impl FnMut(Resource, u64)) {
     count(&group.each, members, group.sku.as_ref(), to);
 }
 

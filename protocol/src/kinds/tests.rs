@@ -131,3 +131,25 @@ fn ray_groups_keep_labels_and_addresses_of_others_alone() {
     assert!(refuses(json!({"headService": {"spec": {"externalIPs": ["192.0.2.1"]}}})));
     assert!(!refuses(json!({"labels": {"team": "tidewater.dev/a"}})));
 }
+
+fn runtime(pods: Value) -> RuntimeSpec {
+    let node = json!({"name": "node", "template": {"spec": {"template": pods}}});
+    RuntimeSpec(Json::new(&json!({"template": {"spec": {"replicatedJobs": [node]}}})))
+}
+
+#[test]
+fn large_runtime_is_refused() {
+    assert_eq!(runtime(template()).problems(), []);
+    let problems = runtime(json!({"metadata": {"annotations": {"a": "x".repeat(64 * 1024)}}})).problems();
+    assert!(problems[0].problem.contains("at most 65536"), "{problems:?}");
+}
+
+#[test]
+fn train_job_gets_the_default_requests_of_the_fleet() {
+    let catalog = Catalog::new(vec![], [("r".to_owned(), runtime(template()).into())].into());
+    let job = json!({"apiVersion": RUNTIME_API, "kind": "TrainJob", "metadata": {"name": "t"}, "spec": {"runtimeRef": {"name": "r"}}});
+    let mut spec = crate::workload::workload_in(&job, &catalog).unwrap().spec;
+    spec.manifest.as_mut().unwrap().complete_with(&spec.objects, "cpu=3,memory=5Gi".parse().unwrap());
+    let each = spec.gang()[0].each;
+    assert_eq!((each.cpu_milli, each.memory_mib), (3_000, 5 * 1024));
+}

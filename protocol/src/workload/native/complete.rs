@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::field::{Findings, ManifestField};
 use super::labels::JOB_LABELS;
 use super::parts::{field_path, pod_templates, priority_class_uses};
-use super::{pod, ray};
+use super::{pod, ray, train_job};
 use crate::kinds::{Hook, KindSpec};
 use crate::kubernetes::{Quantity, Round};
 use crate::resources::{Cpu, Memory};
@@ -80,6 +80,7 @@ pub(super) fn complete(object: &mut Value, kind: &KindSpec, defaults: DefaultReq
             remove(object, "/spec/template/metadata/labels", &JOB_LABELS);
         }
         Some(Hook::RayJob) => complete_ray_job(&mut object["spec"]),
+        Some(Hook::TrainJob) => train_job::note_defaults(object, defaults),
         // Spark has defaults of its own.
         Some(Hook::Spark) => return,
         _ => {}
@@ -139,7 +140,7 @@ pub(super) fn add_requests(template: &mut Value, defaults: DefaultRequests) -> V
 }
 
 /// Returns a nested field. Whatever is on its path and not an object is replaced by one.
-fn entry<'v>(value: &'v mut Value, path: &[&str]) -> &'v mut Value {
+pub(super) fn entry<'v>(value: &'v mut Value, path: &[&str]) -> &'v mut Value {
     path.iter().fold(value, |value, name| {
         if !value.is_object() {
             *value = json!({});

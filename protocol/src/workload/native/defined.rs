@@ -12,9 +12,9 @@ use super::rules::PodParts;
 use super::{NativeGang, NativeManifest, labels, pod, train_job};
 use crate::ids::GroupName;
 use crate::kinds::{Catalog, Finding, Hook, KindSpec, Predicate, kind_of};
-use crate::workload::{Companion, Framework, GroupNeed, SpecError, WorkloadSpec, check_name_of_kind};
+use crate::workload::{Companion, Framework, GroupNeed, SpecError, WorkloadSpec, check_name_of_kind, is_exposed};
 
-/// What a manifest keeps of its definition and of its earlier revisions.
+/// A manifest's definition and revision history.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
 pub(super) struct Defined {
     pub(super) kind: Arc<KindSpec>,
@@ -128,6 +128,11 @@ impl WorkloadSpec {
         self.defined_kind().is_some_and(|kind| kind.serving.is_some())
     }
 
+    /// Returns the number of pods that its gang has.
+    pub fn desired_pods(&self) -> u32 {
+        self.gang().iter().map(|group| group.count).sum()
+    }
+
     /// Returns true if its manifest asks for no pods at all.
     pub fn is_scaled_to_zero(&self) -> bool {
         self.manifest.as_ref().and_then(NativeManifest::gang).is_some_and(|gang| gang.is_scaled_to_zero)
@@ -149,7 +154,7 @@ impl WorkloadSpec {
         if let Some((kind, manifest)) = self.defined_kind().zip(self.manifest.as_ref()) {
             let object = manifest.object();
             let written = KindSpec::texts(&kind.service_types, &object).into_iter().map(|(_, name)| name);
-            types.extend(written.filter(|name| !matches!(*name, "" | "ClusterIP")).map(str::to_owned));
+            types.extend(written.filter(|name| is_exposed(name)).map(str::to_owned));
         }
         types
     }

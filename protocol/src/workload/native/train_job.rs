@@ -5,12 +5,14 @@
 
 use serde_json::{Value, json};
 
-use super::complete::{DefaultRequests, add_requests};
+use super::complete::{DefaultRequests, add_requests, entry};
 use crate::kinds::{Catalog, RUNTIME_API, RUNTIME_KIND, set_at};
 use crate::workload::{Companion, CompanionKind, SpecError};
 
 /// The label by which a runtime says what a job is for.
 const ROLE: &str = "trainer.kubeflow.org/trainjob-ancestor-step";
+/// The annotation of a TrainJob with the fleet's default requests at its submission, unless those are the usual ones.
+const DEFAULTS: &str = "tidewater.dev/fleet-requests";
 /// The name of the container that trains, and of the job with MPI's workers.
 pub const NODE: &str = "node";
 
@@ -34,6 +36,13 @@ pub(super) fn add_runtime(job: &Value, catalog: &Catalog, objects: &mut Vec<Comp
     objects.retain(|object| object.kind != CompanionKind::TrainingRuntime);
     let runtime = json!({"apiVersion": RUNTIME_API, "kind": RUNTIME_KIND, "metadata": {"name": name}, "spec": **spec});
     objects.extend(Companion::new(&runtime));
+}
+
+/// Notes the default requests in a TrainJob. Its pods can't get them now, because they are derived anew at each launch.
+pub(super) fn note_defaults(job: &mut Value, defaults: DefaultRequests) {
+    if defaults != DefaultRequests::default() {
+        *entry(job, &["metadata", "annotations", DEFAULTS]) = json!(defaults.to_string());
+    }
 }
 
 /// Moves an error in the JobSet to the field of the TrainJob that leads there.
@@ -68,13 +77,14 @@ pub(super) fn job_set(job: &Value, objects: &[Companion]) -> Result<Value, SpecE
         }
     }
     let policy = &runtime["spec"]["mlPolicy"];
+    let defaults = job["metadata"]["annotations"][DEFAULTS].as_str().and_then(|text| text.parse().ok());
     for replicated in set.pointer_mut("/spec/replicatedJobs").and_then(Value::as_array_mut).into_iter().flatten() {
-        apply_settings(replicated, trainer, policy);
+        apply_settings(replicated, trainer, policy, defaults.unwrap_or_default());
     }
     Ok(set)
 }
 
-fn apply_settings(replicated: &mut Value, trainer: &Value, policy: &Value) {
+fn apply_settings(replicated: &mut Value, trainer: &Value, policy: &Value, defaults: DefaultRequests) {
     let role = replicated["template"]["metadata"]["labels"][ROLE].clone();
     let is_trainer = role == "trainer";
     let is_mpi_worker = !policy["mpi"].is_null() && replicated["name"] == NODE;
@@ -105,7 +115,7 @@ fn apply_settings(replicated: &mut Value, trainer: &Value, policy: &Value) {
             merge(container, &json!({"env": trainer["env"], "resources": resources}));
         }
     }
-    add_requests(template, DefaultRequests::default());
+    add_requests(template, defaults);
 }
 
 /// Merges a patch as Kubernetes' strategic merge does. `null` changes nothing.

@@ -9,6 +9,10 @@ use super::super::kinds::Kind;
 use super::super::manifests::Manifests;
 use super::super::observed::AttemptObjects;
 use super::super::pods::has_gate;
+use super::Defined;
+
+/// The longest chain of owners. That of a LeaderWorkerSet's workers has three objects below it.
+pub(super) const MAX_DEPTH: usize = 8;
 
 /// The known owners of an attempt's pods, by UID.
 pub type Lineage = BTreeMap<String, Ancestry>;
@@ -46,4 +50,31 @@ pub(in super::super) fn is_own(manifests: &Manifests, lineage: &Lineage, pod: &P
 pub(in super::super) fn owners(objects: &AttemptObjects) -> impl Iterator<Item = &OwnerReference> {
     let pods = objects.pods.values().chain(objects.incidents.iter().map(|incident| &incident.pod));
     pods.filter_map(|pod| controller_of(&pod.metadata))
+}
+
+/// Follows the chain that begins at `first` up to the object with the UID `root`. `get` reads an owner by its name.
+pub(in super::super) async fn trace<E, F: Future<Output = Result<Option<ObjectMeta>, E>>>(
+    defined: &Defined,
+    first: &OwnerReference,
+    root: &str,
+    get: impl Fn(Kind, String) -> F,
+) -> Result<Ancestry, E> {
+    let mut owner = first.clone();
+    let mut first_kind = None;
+    for _ in 0..MAX_DEPTH {
+        let Some(kind) = defined.child(&owner.api_version, &owner.kind) else {
+            let is_unlisted = owner.kind != defined.kind.kind;
+            return Ok(Ancestry::Foreign(is_unlisted.then(|| format!("{} ({})", owner.kind, owner.api_version))));
+        };
+        let first_kind = *first_kind.get_or_insert(kind);
+        let Some(found) = get(kind, owner.name).await?.filter(|found| found.uid == Some(owner.uid)) else {
+            return Ok(Ancestry::Gone);
+        };
+        match controller_of(&found) {
+            Some(next) if next.uid == root => return Ok(Ancestry::Own(first_kind)),
+            Some(next) => owner = next.clone(),
+            None => break,
+        }
+    }
+    Ok(Ancestry::Foreign(None))
 }

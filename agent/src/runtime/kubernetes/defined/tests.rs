@@ -1,10 +1,13 @@
 use k8s_openapi::api::core::v1::{Pod, Service};
-use protocol::object_report::MAX_STATUS;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use protocol::kinds::built_in_kind;
+use protocol::object_report::{MAX_ADDRESSES, MAX_STATUS};
 use serde_json::{from_value, json};
 
 use super::super::labels::TEMPLATES;
 use super::super::manifests::revised;
-use super::report;
+use super::lineage::{Ancestry, MAX_DEPTH, trace};
+use super::{Defined, report};
 
 #[test]
 fn large_status_keeps_its_conditions() {
@@ -28,6 +31,38 @@ fn addresses_are_those_of_selecting_services() {
     ];
     let pod: Pod = from_value(json!({"metadata": {"labels": {"app": "a"}}})).unwrap();
     assert_eq!(report::addresses(&services, &[&pod]), ["[2001:db8::1]:80", "own.ns.svc:80"]);
+}
+
+#[test]
+fn external_addresses_survive_the_limit() {
+    let ports = Vec::from_iter((1..=MAX_ADDRESSES).map(|port| json!({"port": port})));
+    let service = json!({
+        "metadata": {"name": "a", "namespace": "ns"}, "spec": {"selector": {"app": "a"}, "ports": ports},
+        "status": {"loadBalancer": {"ingress": [{"hostname": "z.example"}]}},
+    });
+    let pod: Pod = from_value(json!({"metadata": {"labels": {"app": "a"}}})).unwrap();
+    let found = report::addresses(&[from_value(service).unwrap()], &[&pod]);
+    assert_eq!(found.len(), MAX_ADDRESSES);
+    assert!(found.iter().all(|address| address.starts_with("z.example:")), "{found:?}");
+}
+
+#[tokio::test]
+async fn chain_of_owners_is_limited() {
+    let defined = Defined { kind: (**built_in_kind("Deployment").unwrap()).clone(), later_groups: [].into() };
+    // The owner of each is the next lower number.
+    let owner = |number: usize| OwnerReference {
+        api_version: "apps/v1".into(),
+        kind: "ReplicaSet".into(),
+        name: number.to_string(),
+        uid: number.to_string(),
+        ..Default::default()
+    };
+    let get = |_, name: String| {
+        let owner_references = Some(vec![owner(name.parse::<usize>().unwrap() - 1)]);
+        std::future::ready(Ok::<_, ()>(Some(ObjectMeta { uid: Some(name), owner_references, ..Default::default() })))
+    };
+    assert!(matches!(trace(&defined, &owner(MAX_DEPTH), "0", get).await, Ok(Ancestry::Own(_))));
+    assert_eq!(trace(&defined, &owner(MAX_DEPTH + 1), "0", get).await, Ok(Ancestry::Foreign(None)));
 }
 
 #[test]

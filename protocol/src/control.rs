@@ -176,7 +176,7 @@ pub struct ResizeOrder {
     pub placement: Vec<GroupPlacement>,
     /// The time between SIGTERM and SIGKILL of the members that are ended, in ms.
     pub grace_ms: u64,
-    /// The latest manifest of a serving workload that was changed.
+    /// The latest revision of a serving workload's manifest.
     #[n(3, default, critical)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub manifest: Option<NativeManifest>,
@@ -376,6 +376,13 @@ pub struct AttemptReport {
     #[n(7, default, level = 7)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub object: Option<Box<ObjectReport>>,
+}
+
+impl AttemptReport {
+    /// Creates a report that has only a state.
+    pub fn new(attempt: AttemptId, revision: u64, state: AttemptState, at: UnixMs) -> Self {
+        Self { attempt, revision, state, resized: None, landed: vec![], at, progress: None, object: None }
+    }
 }
 
 /// A message from an agent to a coordinator replica.

@@ -1,4 +1,4 @@
-//! What an agent reports about an object whose kind is described by a definition.
+//! An agent's report on an object whose kind is described by a definition.
 
 use std::collections::BTreeMap;
 

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use protocol::control::{AttemptReport, AttemptState, GroupPlacement, LaunchOrder, NodeShare, Resized, StopOrder};
-use protocol::ids::{AttemptId, CommandNumber, GroupName, NodeName, UnixMs};
+use protocol::control::{AttemptReport, GroupPlacement, LaunchOrder, NodeShare, Resized, StopOrder};
+use protocol::ids::{AttemptId, CommandNumber, GroupName, NodeName};
 use protocol::placement::add;
 use protocol::resources::Span;
 use serde::{Deserialize, Serialize};
@@ -271,9 +271,4 @@ impl TrackedAttempt {
 protocol::stored! {
     Launched: 16 * 1024 * 1024,
     Progress: 1024 * 1024,
-}
-
-/// Returns a report that has only a state.
-pub(super) fn plain_report(attempt: AttemptId, revision: u64, state: AttemptState, at: UnixMs) -> AttemptReport {
-    AttemptReport { attempt, revision, state, resized: None, landed: vec![], at, progress: None, object: None }
 }

@@ -240,7 +240,7 @@ async fn start_prepared(
         }
     }
     if let AnyRuntime::Kubernetes(kubernetes) = &runtime {
-        config.cluster.kinds = kubernetes.kinds().await;
+        config.cluster.kinds = kubernetes.kinds();
     }
     config.cluster.fences = runtime.fences();
     config.cluster.secrets = runtime.has_secrets();
@@ -368,7 +368,8 @@ async fn recover(
 async fn follow_kinds(runtime: crate::runtime::kubernetes::KubernetesRuntime, inbox: mpsc::Sender<core::CoreEvent>) {
     loop {
         tokio::time::sleep(runtime.kinds_interval()).await;
-        if inbox.send(core::CoreEvent::Input(Input::Kinds(runtime.kinds().await))).await.is_err() {
+        runtime.refresh_kinds().await;
+        if inbox.send(core::CoreEvent::Input(Input::Kinds(runtime.kinds()))).await.is_err() {
             return;
         }
     }

@@ -46,6 +46,13 @@ pub struct RuntimeEvent {
     pub object: Option<Box<protocol::object_report::ObjectReport>>,
 }
 
+impl RuntimeEvent {
+    /// Creates an event that has only a state.
+    pub fn new(attempt: AttemptId, state: AttemptState) -> Self {
+        Self { attempt, state, gone: vec![], sized: None, job: None, object: None }
+    }
+}
+
 /// The GPUs of each member: device indices on the member's node, by group and by the member's index
 /// in its group (in the order of the placement's nodes). Missing members have none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize, record::Record)]

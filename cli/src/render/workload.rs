@@ -118,6 +118,9 @@ pub fn page(workload: &WorkloadObject, out: &Out) -> String {
             let ready = if serving.ready { "yes" } else { "no" };
             field("Ready", format!("{ready} ({} of {} pods)", serving.ready_pods, serving.desired_pods));
             serving.addresses.iter().for_each(|address| field("Address", address.clone()));
+            if serving.addresses.len() >= protocol::object_report::MAX_ADDRESSES {
+                field("Address", "any others are not listed: ask its cluster for its Services".into());
+            }
         }
         if let Some(notice) = status.attempts.last().and_then(|attempt| attempt.notice.clone()) {
             field("Notice", notice);

@@ -213,7 +213,7 @@ fn serving(workload: &Workload, attempt: &Attempt) -> ServingStatus {
     ServingStatus {
         ready: attempt.stop.is_none() && report.is_some_and(|report| report.is_ready),
         ready_pods: report.map_or(0, |report| report.ready_pods),
-        desired_pods: workload.spec.gang().iter().map(|group| group.count).sum(),
+        desired_pods: workload.spec.desired_pods(),
         addresses: report.map(|report| report.addresses.clone()).unwrap_or_default(),
     }
 }

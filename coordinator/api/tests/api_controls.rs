@@ -17,7 +17,7 @@ const SPARK_APPLICATIONS: &str = "/apis/sparkoperator.k8s.io/v1beta2/namespaces/
 const TIME_LIMIT: &str = "kueue.x-k8s.io/max-exec-time-seconds";
 const CLASS: &str = "kueue.x-k8s.io/priority-class";
 
-async fn latest() -> (Core, Served) {
+pub async fn latest() -> (Core, Served) {
     let (core, api) = start(Settings::default()).await;
     core.handle.propose(Command::RaiseLevel { to: Level::LATEST }).await.unwrap();
     (core, api)

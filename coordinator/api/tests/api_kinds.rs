@@ -1,8 +1,6 @@
 //! Kinds that definitions describe, for Kubernetes clients.
 
 use api::Settings;
-use engine::commands::Command;
-use engine::level::Level;
 use serde_json::{Value, json};
 
 use crate::api_core::Core;
@@ -18,8 +16,7 @@ const VOLCANO: &str = include_str!("../../../examples/kinds/volcano.yaml");
 const VOLCANO_JOB: &str = include_str!("../../../examples/kinds/volcano-job.yaml");
 
 async fn latest() -> (Core, Served) {
-    let (core, api) = start(Settings::default()).await;
-    core.handle.propose(Command::RaiseLevel { to: Level::LATEST }).await.unwrap();
+    let (core, api) = crate::api_controls::latest().await;
     let pool =
         json!({"apiVersion": "tidewater.dev/v1", "kind": "ResourcePool", "metadata": {"name": "research"}, "spec": {}});
     assert_eq!(create(&api, "/apis/tidewater.dev/v1/resourcepools", &pool).await.code, 201);

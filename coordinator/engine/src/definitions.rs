@@ -13,7 +13,7 @@ pub const MAX_DEFINITIONS: usize = 128;
 /// The definition of a kind.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
 pub struct StoredKind {
-    /// What it says.
+    /// Its specification.
     pub spec: Arc<KindSpec>,
     /// When it was created.
     pub created_at: UnixMs,
@@ -24,7 +24,7 @@ pub struct StoredKind {
 /// A training runtime.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
 pub struct StoredRuntime {
-    /// What it says.
+    /// Its specification.
     pub spec: Arc<RuntimeSpec>,
     /// When it was created.
     pub created_at: UnixMs,

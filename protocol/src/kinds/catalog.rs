@@ -43,7 +43,7 @@ pub fn kind_of(object: &Value) -> Option<&'static Arc<KindSpec>> {
     built_in().iter().find(|known| known.matches(object))
 }
 
-/// What a fleet's administrators have defined. The default has nothing, which is enough for most manifests.
+/// The kinds and training runtimes of a fleet. The default is empty, which is enough for most manifests.
 #[derive(Debug, Clone, Default)]
 pub struct Catalog {
     kinds: Vec<Arc<KindSpec>>,
@@ -56,11 +56,6 @@ impl Catalog {
     /// Creates a catalog from definitions, and from the specifications of training runtimes by name.
     pub fn new(kinds: Vec<Arc<KindSpec>>, runtimes: BTreeMap<String, Arc<RuntimeSpec>>) -> Self {
         Self { kinds, runtimes, has_missed: Arc::default() }
-    }
-
-    /// Adds a definition, which takes precedence over those of the fleet.
-    pub fn add_kind(&mut self, spec: Arc<KindSpec>) {
-        self.kinds.insert(0, spec);
     }
 
     /// Adds or replaces a training runtime.

@@ -9,7 +9,7 @@ use super::rules::{is_among, is_empty};
 use super::{Json, KindSpec, Pointer, Predicate, remove_at, set_at};
 use crate::workload::{SpecError, field_path};
 
-/// What happens to a field. It has at most one of `set`, `default`, `remove` and `reject`.
+/// The rule for one field. It has at most one of `set`, `default`, `remove` and `reject`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, Record, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct FieldRule {
@@ -39,7 +39,7 @@ pub struct FieldRule {
     pub warn: Option<String>,
 }
 
-/// What the author of an object is told about a field.
+/// A warning or an error about a field, for the author of the object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Finding {
     /// The object is refused.

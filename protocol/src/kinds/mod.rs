@@ -49,7 +49,7 @@ pub struct KindSpec {
     /// Its short names for kubectl.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub short_names: Vec<String>,
-    /// What a cluster needs to run it, for messages.
+    /// The name of its operator, for messages.
     pub operator: String,
     /// The longest name with which its operator can create pods.
     #[serde(default = "longest_name")]
@@ -204,8 +204,7 @@ impl KindSpec {
 
     /// Returns the built-in definition that describes its pods, if that is not its own.
     pub fn of_pods(&self) -> &KindSpec {
-        let job_set = || built_in().iter().find(|kind| kind.plural == "jobsets");
-        (self.hook == Some(Hook::TrainJob)).then(job_set).flatten().map_or(self, |kind| kind)
+        (self.hook == Some(Hook::TrainJob)).then(|| built_in_kind("JobSet")).flatten().map_or(self, |kind| kind)
     }
 
     /// Returns the texts in these fields of an object, each with its JSON pointer.

@@ -24,6 +24,11 @@ pub const ONLY_CLUSTER_IP: &str = "a job that finishes may have only Services of
 /// The version in which claim templates are stored and created.
 const CLAIM_API: &str = "resource.k8s.io/v1";
 
+/// Returns true if a Service of this type can be reached from outside its cluster.
+pub fn is_exposed(service_type: &str) -> bool {
+    !matches!(service_type, "" | "ClusterIP")
+}
+
 /// The kind of an object that comes with a manifest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Record)]
 pub enum CompanionKind {
@@ -105,7 +110,7 @@ impl Companion {
     /// Returns the type of a Service, unless that is `ClusterIP`.
     pub fn exposed_as(&self) -> Option<String> {
         let service = (self.kind == CompanionKind::Service).then(|| self.object()).flatten()?;
-        service["spec"]["type"].as_str().filter(|kind| !matches!(*kind, "" | "ClusterIP")).map(str::to_owned)
+        service["spec"]["type"].as_str().filter(|kind| is_exposed(kind)).map(str::to_owned)
     }
 
     /// Returns the Kubernetes object, or `None` if only the replicated state has it.

@@ -40,7 +40,7 @@ pub use array::{ArraySpec, MAX_TASKS, Task};
 pub use array_option::BadArray;
 pub use clusters::ClusterSpec;
 pub use companions::{
-    Companion, CompanionKind, MAX_COMPANION_BYTES, MAX_COMPANIONS, ONLY_CLUSTER_IP, companions_too_large,
+    Companion, CompanionKind, MAX_COMPANION_BYTES, MAX_COMPANIONS, ONLY_CLUSTER_IP, companions_too_large, is_exposed,
 };
 pub use controls::Controls;
 pub use features::{Feature, Features};

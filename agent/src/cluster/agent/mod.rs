@@ -13,7 +13,7 @@ use protocol::control::{
 use protocol::errors::FailureClass;
 use protocol::ids::{AttemptId, CommandNumber, Incarnation, MonotonicMs, ReplicaId, Term, UnixMs};
 
-use super::attempt::{Assignment, ChangeRecording, Launched, Progress, TrackedAttempt, plain_report};
+use super::attempt::{Assignment, ChangeRecording, Launched, Progress, TrackedAttempt};
 use super::errors::{OpenError, StepError};
 use super::fence;
 use super::inbox::{Inbox, PendingCommand, Receipt};
@@ -119,7 +119,7 @@ impl Agent {
                 (state, Some(order))
             }
         };
-        let report = plain_report(attempt, unix.0, state, unix);
+        let report = AttemptReport::new(attempt, unix.0, state, unix);
         self.insert_record(report, None, stop, out)
     }
 
@@ -354,7 +354,7 @@ impl Agent {
         out: &mut Vec<Output>,
     ) -> Result<(), JournalError> {
         let revision = self.records.get(&attempt).map_or(0, |r| r.progress.report.revision) + 1;
-        self.insert_record(plain_report(attempt, revision, state, unix), launched, stop, out)
+        self.insert_record(AttemptReport::new(attempt, revision, state, unix), launched, stop, out)
     }
 
     fn insert_record(

@@ -13,13 +13,13 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use protocol::codec::{CodecError, Stored, decode_record, encode_record};
-use protocol::control::AttemptState;
+use protocol::control::{AttemptReport, AttemptState};
 use protocol::ids::{AttemptId, AttemptNumber, CommandNumber, Incarnation, Term, Uid, UnixMs};
 use record::rewrite::{self, RewriteError};
 use redb::backends::FileBackend;
 use redb::{Database, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition};
 
-use super::attempt::{ChangeRecording, KnownAttempt, KnownLaunch, Launched, Progress, TrackedAttempt, plain_report};
+use super::attempt::{ChangeRecording, KnownAttempt, KnownLaunch, Launched, Progress, TrackedAttempt};
 
 /// The format that this build writes. It changes only for facts that a reader can't learn from the
 /// records themselves (`docs/design/stored-data.md`). Readable formats:
@@ -286,7 +286,7 @@ impl Journal {
         for KnownAttempt { attempt, launch, outline } in attempts {
             let newest = |l: &KnownLaunch| l.sized.as_ref().map_or(l.number, |sized| sized.number.max(l.number));
             contents.included = contents.included.max(launch.as_ref().map_or(outline.number, newest));
-            let report = plain_report(attempt, revision, AttemptState::Accepted, unix);
+            let report = AttemptReport::new(attempt, revision, AttemptState::Accepted, unix);
             let progress = Progress { report, acked: 0, stop: None };
             let job = launch.as_ref().and_then(|launch| launch.job.clone());
             let launched = launch.map(Launched::from).map(Box::new);

@@ -47,7 +47,7 @@ impl<'a> Vacancies<'a> {
     }
 }
 
-fn nodes_by_rank(placement: &GroupPlacement) -> impl Iterator<Item = &NodeName> {
+pub(super) fn nodes_by_rank(placement: &GroupPlacement) -> impl Iterator<Item = &NodeName> {
     placement.nodes.iter().flat_map(|share| (0..share.members).map(|_| &share.node))
 }
 

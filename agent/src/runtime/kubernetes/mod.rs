@@ -195,16 +195,21 @@ impl KubernetesRuntime {
         }
     }
 
-    /// Returns the kinds that the cluster serves and that this agent may create, as `ClusterInfo::kinds` has them. While
-    /// the API server does not tell, they stay as they were.
-    pub async fn kinds(&self) -> BTreeSet<String> {
-        let served = self.shared.refresh_served_kinds().await;
+    /// Returns the kinds that the cluster serves and that this agent may create, as `ClusterInfo::kinds` has them.
+    /// They are read during recovery, and by [`Self::refresh_kinds`].
+    pub fn kinds(&self) -> BTreeSet<String> {
+        let served = self.shared.served_kinds.lock().expect("no holder of this lock panics");
         // Pods are deleted by selector, with a right of another name.
         let names = served.iter().map(|names| format!("{}/{}", names.api_version, names.plural));
         names.chain(["v1/pods".to_owned()]).collect()
     }
 
-    /// Returns the time between two checks of [`Self::kinds`].
+    /// Reads [`Self::kinds`] again.
+    pub async fn refresh_kinds(&self) {
+        self.shared.refresh_served_kinds().await;
+    }
+
+    /// Returns the time between two calls of [`Self::refresh_kinds`].
     pub fn kinds_interval(&self) -> Duration {
         self.shared.settings.look_every * 4
     }

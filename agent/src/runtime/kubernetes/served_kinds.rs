@@ -2,6 +2,7 @@
 //! administrators reach it only with their workloads.
 
 use std::collections::BTreeSet;
+use std::sync::Once;
 
 use k8s_openapi::api::authorization::v1::{ResourceRule, SelfSubjectRulesReview};
 use kube::Api;
@@ -48,10 +49,26 @@ pub(super) async fn find(api: &ApiClient, namespace: &str) -> Result<BTreeSet<Ki
             }));
         }
     }
+    Ok(announced(found))
+}
+
+/// Leaves out the kinds that no definition can describe, and those above the limit.
+fn announced(mut found: Vec<KindName>) -> BTreeSet<KindName> {
+    static WARNING: Once = Once::new();
     let is_built_in = |names: &KindName| built_in().iter().any(|kind| kind.names() == *names);
     found.retain(|names| is_built_in(names) || !names.api_version.starts_with("apps/"));
     found.sort_by_cached_key(|names| !is_built_in(names));
-    Ok(found.into_iter().take(MAX_KINDS).collect())
+    if let Some(first) = found.get(MAX_KINDS) {
+        WARNING.call_once(|| {
+            tracing::warn!(
+                "the agent may create {} kinds, and offers only {MAX_KINDS}, so no {} runs here: grant it only the rights \
+                 that `tidewater kinds check` prints",
+                found.len(),
+                first.kind
+            );
+        });
+    }
+    found.into_iter().take(MAX_KINDS).collect()
 }
 
 fn allows(rules: &[ResourceRule], verb: &str, group: &str, plural: &str) -> bool {
@@ -67,4 +84,21 @@ fn covers(names: &Option<Vec<String>>, wanted: &str) -> bool {
 
 fn has(names: &[String], wanted: &str) -> bool {
     names.iter().any(|name| name == wanted || name == "*")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn built_in_kinds_survive_the_limit() {
+        let custom = |number| KindName {
+            api_version: "a.example/v1".into(),
+            kind: format!("K{number}"),
+            plural: format!("k{number}s"),
+        };
+        let found = announced((0..=MAX_KINDS).map(custom).chain(built_in().iter().map(|kind| kind.names())).collect());
+        assert_eq!(found.len(), MAX_KINDS);
+        assert!(built_in().iter().all(|kind| found.contains(&kind.names())));
+    }
 }

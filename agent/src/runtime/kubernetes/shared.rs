@@ -117,25 +117,22 @@ impl Shared {
         tracing::debug!(%attempt, ?state, "reporting the state of an attempt");
         handle.state.send_replace(state.clone());
         let job = handle.job.borrow().clone().filter(|_| state.is_final());
-        let _ = self.events.send(RuntimeEvent { attempt, state, gone: vec![], sized: None, job, object: None }).await;
+        let _ = self.events.send(RuntimeEvent { job, ..RuntimeEvent::new(attempt, state) }).await;
     }
 
     /// Reports the state of a live attempt's object.
     pub(super) async fn report_object(&self, attempt: AttemptId, handle: &AttemptHandle, report: ObjectReport) {
         let state = handle.state.borrow().clone();
         let object = Some(Box::new(report));
-        let _ = self.events.send(RuntimeEvent { attempt, state, gone: vec![], sized: None, job: None, object }).await;
+        let _ = self.events.send(RuntimeEvent { object, ..RuntimeEvent::new(attempt, state) }).await;
     }
 
-    /// Asks the cluster which kinds it serves. Returns the last known ones if that fails.
-    pub(super) async fn refresh_served_kinds(&self) -> BTreeSet<KindName> {
-        let found = served_kinds::find(&self.api, "default").await;
-        let mut known = self.served_kinds.lock().expect("no holder of this lock panics");
-        match found {
-            Ok(found) => *known = found,
+    /// Asks the cluster which kinds it serves. The last known ones stay if that fails.
+    pub(super) async fn refresh_served_kinds(&self) {
+        match served_kinds::find(&self.api, "default").await {
+            Ok(found) => *self.served_kinds.lock().expect("no holder of this lock panics") = found,
             Err(error) => tracing::warn!(%error, "the kinds that the cluster serves can't be read"),
         }
-        known.clone()
     }
 
     /// Returns the kinds that an attempt without a record may have.
@@ -148,6 +145,6 @@ impl Shared {
     pub(super) async fn report_job(&self, attempt: AttemptId, handle: &AttemptHandle, update: JobUpdate) {
         let state = handle.state.borrow().clone();
         let job = Some(Box::new(update));
-        let _ = self.events.send(RuntimeEvent { attempt, state, gone: vec![], sized: None, job, object: None }).await;
+        let _ = self.events.send(RuntimeEvent { job, ..RuntimeEvent::new(attempt, state) }).await;
     }
 }

@@ -200,14 +200,13 @@ impl Inner {
     async fn emit(&self, attempt: AttemptId, handle: &Handle, state: AttemptState) {
         tracing::debug!(%attempt, ?state, "reporting the state of an attempt");
         handle.state.send_replace(state.clone());
-        let _ =
-            self.events.send(RuntimeEvent { attempt, state, gone: vec![], sized: None, job: None, object: None }).await;
+        let _ = self.events.send(RuntimeEvent::new(attempt, state)).await;
     }
 
     /// Reports members as gone.
     async fn report_gone(&self, attempt: AttemptId, handle: &Handle, gone: Vec<(GroupName, u32)>) {
         let state = handle.state.borrow().clone();
-        let _ = self.events.send(RuntimeEvent { attempt, state, gone, sized: None, job: None, object: None }).await;
+        let _ = self.events.send(RuntimeEvent { gone, ..RuntimeEvent::new(attempt, state) }).await;
     }
 }
 

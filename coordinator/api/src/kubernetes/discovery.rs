@@ -31,7 +31,12 @@ pub fn routes(mut routes: Routes) -> Routes {
         // The Python client adds a slash.
         routes.on_all([format!("GET {path}"), format!("GET {path}/")], ("get", "discovery"), Needs::SignIn, handler)
     };
-    routes = add(routes, "/version", version);
+    routes = routes.on_all(
+        ["GET /version", "GET /version/"].map(String::from),
+        ("get", "discovery"),
+        Needs::SignIn,
+        version,
+    );
     routes = add(routes, "/api", core);
     routes = add(routes, "/apis", groups);
     let api_versions = api_versions(&[&KINDS[..], &[&*ADDED]].concat());
@@ -86,7 +91,7 @@ pub fn verbs(kind: &Kind) -> BTreeSet<&'static str> {
     kind.verbs.iter().map(|verb| verb.name()).chain(["watch"]).chain(delete).collect()
 }
 
-fn version(_: &Served<'_>, _: &HeaderMap, _: &str) -> Option<Response> {
+async fn version(_: Api) -> Response {
     let (major, minor) = KUBERNETES;
     let version = json!({
         "major": major,
@@ -99,7 +104,7 @@ fn version(_: &Served<'_>, _: &HeaderMap, _: &str) -> Option<Response> {
         "compiler": "rustc",
         "platform": format!("{}/{}", std::env::consts::OS, std::env::consts::ARCH),
     });
-    Some(Json(version).into_response())
+    Json(version).into_response()
 }
 
 fn core(served: &Served<'_>, headers: &HeaderMap, _: &str) -> Option<Response> {

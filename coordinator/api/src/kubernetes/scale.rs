@@ -13,7 +13,7 @@ use super::kinds::Store;
 use super::object::{metadata_text, name_of};
 use super::patch::Patch;
 use super::read::existing;
-use super::write::{ROUNDS, has_changed, store};
+use super::write::{ROUNDS, lost_race, store};
 use crate::body::RequestBody;
 use crate::errors::ApiError;
 use crate::workloads::warning_headers;
@@ -46,7 +46,7 @@ async fn change(call: &Call, edit: impl Fn(Value) -> Result<Value, String>) -> R
         let mut new = current.0.clone();
         set_at(&mut new, field(call)?.as_str(), replicas.into());
         match store(call, Some(&current), new, None).await {
-            Err(error) if error.code().0 == StatusCode::CONFLICT && has_changed(call, Some(&current)).await? => {}
+            Err(error) if lost_race(call, Some(&current), &error).await? => {}
             result => {
                 let (object, warnings) = result?;
                 let scale = json_response(StatusCode::OK, scale_of(call, &object.into_json())?.to_string());

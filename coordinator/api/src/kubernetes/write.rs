@@ -70,7 +70,7 @@ pub async fn update(call: &Call, body: &RequestBody) -> Result<Response, ApiErro
     let current = existing(call).await?;
     require_version(call, &object)?;
     match write(call, Some(&current), object, None).await {
-        Err(ApiError::Conflict(_)) if has_changed(call, Some(&current)).await? => {
+        Err(error @ ApiError::Conflict(_)) if lost_race(call, Some(&current), &error).await? => {
             Err(call.kind.conflict(&call.name, MODIFIED))
         }
         result => result,
@@ -106,7 +106,7 @@ pub async fn patch(call: &Call, body: &RequestBody) -> Result<Response, ApiError
         };
         patch.apply(&mut object).map_err(|problem| call.kind.invalid_field(&call.name, "patch", problem))?;
         match write(call, current.as_ref(), into_object(object)?.into(), applied).await {
-            Err(error) if error.code().0 == StatusCode::CONFLICT && has_changed(call, current.as_ref()).await? => {}
+            Err(error) if lost_race(call, current.as_ref(), &error).await? => {}
             result => return result,
         }
     }
@@ -122,9 +122,11 @@ pub async fn check_right_to_change(call: &mut Call, current: &Found) -> Result<(
     }
 }
 
-pub async fn has_changed(call: &Call, before: Option<&Found>) -> Result<bool, ApiError> {
+/// Returns true if a write failed because the object has changed since it was read, so that it is worth another round.
+pub async fn lost_race(call: &Call, before: Option<&Found>, error: &ApiError) -> Result<bool, ApiError> {
     let version = |(object, _): &Found| version_of(object);
-    Ok(find(call, &call.name).await?.as_ref().map(version) != before.map(version))
+    Ok(error.code().0 == StatusCode::CONFLICT
+        && find(call, &call.name).await?.as_ref().map(version) != before.map(version))
 }
 
 async fn write(

@@ -248,17 +248,7 @@ impl Projection {
     fn report(&mut self, key: &WorkloadKey, state: AttemptState) {
         let Some(workload) = self.state.workload(key) else { return };
         let Some(attempt) = workload.live_attempt() else { return };
-        let revision = attempt.revision + 1;
-        let report = AttemptReport {
-            attempt: workload.attempt_id(attempt.number),
-            revision,
-            state,
-            resized: None,
-            landed: vec![],
-            at: self.now,
-            progress: None,
-            object: None,
-        };
+        let report = AttemptReport::new(workload.attempt_id(attempt.number), attempt.revision + 1, state, self.now);
         let cluster = attempt.cluster.clone();
         // A refused report changes nothing: the attempt goes on.
         let _outcome = self.apply(Command::Report { cluster, report });
@@ -280,20 +270,15 @@ impl Projection {
     fn end_members(&mut self, key: &WorkloadKey, members: &[GroupPlacement]) {
         let Some(workload) = self.state.workload(key) else { return };
         let Some(attempt) = workload.live_attempt().cloned() else { return };
+        let state = attempt.reported.clone().unwrap_or(AttemptState::Running);
         let report = AttemptReport {
-            attempt: workload.attempt_id(attempt.number),
-            revision: attempt.revision + 1,
-            state: attempt.reported.clone().unwrap_or(AttemptState::Running),
             resized: attempt.resize.as_ref().map(|r| Resized {
                 number: r.number,
                 settled: true,
                 missing: vec![],
                 leaving: vec![],
             }),
-            landed: vec![],
-            at: self.now,
-            progress: None,
-            object: None,
+            ..AttemptReport::new(workload.attempt_id(attempt.number), attempt.revision + 1, state, self.now)
         };
         let _outcome = self.apply(Command::Report { cluster: attempt.cluster.clone(), report });
         frames::release(&mut self.capacity, &self.state, &attempt, members);

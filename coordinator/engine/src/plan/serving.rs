@@ -9,7 +9,7 @@ use crate::state::{State, Workload};
 /// Describes the pods of a serving workload's live attempt.
 pub fn describe_serving(workload: &Workload) -> Option<String> {
     let report = workload.adjustable_attempt()?.object.as_deref()?;
-    let desired: u32 = workload.spec.gang().iter().map(|group| group.count).sum();
+    let desired = workload.spec.desired_pods();
     let mut parts = vec![format!("{} of {desired} pods are ready", report.ready_pods)];
     let lacking = workload.lacking_members().into_iter();
     parts.extend(lacking.map(|group| format!("{} more of group {} wait for room", group.count, group.name)));

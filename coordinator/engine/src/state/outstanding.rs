@@ -72,7 +72,7 @@ pub(crate) fn resize_order(workload: &Workload, attempt: &Attempt) -> Option<(Co
     Some((resize.number, Order::Resize(Box::new(order))))
 }
 
-/// Returns a manifest that was changed, with the grace periods that the attempt's pool allows.
+/// Returns the revised manifest, with the grace periods that the attempt's pool allows.
 fn revised_manifest(workload: &Workload, attempt: &Attempt) -> Option<NativeManifest> {
     workload.spec.manifest.as_ref().filter(|manifest| manifest.revision() > 0)?;
     let mut spec = (*workload.spec).clone();

@@ -252,7 +252,7 @@ pub enum TimelineEvent {
         /// The user; empty if unknown.
         by: String,
     },
-    /// The manifest of a serving workload was changed.
+    /// A serving workload got a new revision of its manifest.
     #[n(94, level = 7)]
     Revised {
         /// The number of changes so far.

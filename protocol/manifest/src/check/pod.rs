@@ -11,7 +11,7 @@ use super::Errors;
 /// The resources without a domain. Huge pages come in addition.
 const RESOURCES: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
 
-/// What an operator may add to a template.
+/// The parts that an operator may add to a template.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Additions {
     Nothing,

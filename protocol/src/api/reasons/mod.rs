@@ -266,7 +266,7 @@ pub enum Obstacle {
     NoKind {
         /// The kind, with its `apiVersion`.
         wanted: String,
-        /// What provides it.
+        /// The operator that provides it.
         operator: String,
     },
     /// An earlier attempt may have written to a volume claim of another cluster.

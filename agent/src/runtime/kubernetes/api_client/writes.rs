@@ -90,21 +90,12 @@ impl ApiClient {
         &self,
         namespace: &str,
         manifest: &Manifest,
-    ) -> Result<Written, RequestError> {
-        let api = self.objects(manifest.kind, Some(namespace));
-        self.put(self.permit().await, &api, &manifest.name, &manifest.object).await
-    }
-
-    /// Does the same for an object that a person wrote, in which unknown fields are errors.
-    pub(in crate::runtime::kubernetes) async fn replace_strictly(
-        &self,
-        namespace: &str,
-        manifest: &Manifest,
+        fields: UnknownFields,
     ) -> Result<Written, RequestError> {
         let url = self.objects(manifest.kind, Some(namespace)).resource_url().to_owned();
         let request =
             Request::new(url).replace(&manifest.name, &parameters(WriteMode::Persist), to_json(&manifest.object)?);
-        self.write(self.permit().await, request, UnknownFields::Reject).await
+        self.write(self.permit().await, request, fields).await
     }
 
     /// Replaces an object, which must exist.

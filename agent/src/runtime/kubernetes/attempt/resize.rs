@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::super::api_client::RequestError;
+use super::super::api_client::writes::UnknownFields;
 use super::super::kinds::{Kind, Manifest};
 use super::super::labels::attempt_selector;
 use super::super::manifests::{Manifests, grace_seconds, pods_named_for_deletion, resized_cluster};
@@ -239,9 +240,11 @@ impl Resize {
         match resized_cluster(cluster, &targets, &self.manifests) {
             Some(object) => {
                 let manifest = Manifest { kind: Kind::RayCluster, name, object };
-                api.replace(self.namespace(), &manifest).await.map_err(|error| match error.is_forbidden() {
-                    true => ResizeError::Forbidden(error),
-                    false => ResizeError::Request(error),
+                api.replace(self.namespace(), &manifest, UnknownFields::Ignore).await.map_err(|error| {
+                    match error.is_forbidden() {
+                        true => ResizeError::Forbidden(error),
+                        false => ResizeError::Request(error),
+                    }
                 })?;
                 let counts = targets.iter().map(|(group, target)| format!("{group}: {}", target.replicas));
                 let (counts, leaving) = (counts.collect::<Vec<_>>().join(", "), self.size.leaving.len());
@@ -326,9 +329,5 @@ pub(super) async fn report(context: &AttemptContext, gone: Vec<(GroupName, u32)>
     }
     let state = context.handle.state.borrow().clone();
     // If nobody receives the report, it comes again.
-    let _ = context
-        .shared
-        .events
-        .send(RuntimeEvent { attempt: context.attempt, state, gone, sized, job: None, object: None })
-        .await;
+    let _ = context.shared.events.send(RuntimeEvent { gone, sized, ..RuntimeEvent::new(context.attempt, state) }).await;
 }

@@ -61,7 +61,7 @@ impl<'a> TokenSecrets<'a> {
         let what = format!("Secret {name} can't be created in namespace {namespace}");
         let create = || self.create_one(manifest);
         let replace = || async {
-            match context.api().replace(namespace, manifest).await {
+            match context.api().replace(namespace, manifest, UnknownFields::Ignore).await {
                 Err(error) if error.is_not_found() => Ok(None),
                 replaced => replaced.map(Some),
             }
@@ -127,7 +127,7 @@ impl TokenStore for TokenSecrets<'_> {
         if let Some(uid) = &uid {
             replacement.object["metadata"]["uid"] = json!(uid);
         }
-        match self.context.api().replace(namespace, &replacement).await {
+        match self.context.api().replace(namespace, &replacement, UnknownFields::Ignore).await {
             Ok(replaced) => {
                 self.remember_uid(name, replaced);
                 return Ok(());

@@ -30,8 +30,7 @@ pub(in super::super) struct Observed<'a> {
 impl Observed<'_> {
     /// Returns the waits, group by group. The attempt runs once it has none.
     pub(in super::super) fn waits(&self) -> Vec<Wait> {
-        let mut live: Vec<&Pod> = self.objects.pods.values().filter(|pod| is_live(pod)).collect();
-        live.sort_by_key(|pod| group_of(pod));
+        let live: Vec<&Pod> = self.objects.pods.values().filter(|pod| is_live(pod)).collect();
         let mut waits: Vec<Wait> = match self.defined.is_serving() {
             true => self.of_service(&live),
             false => self
@@ -102,7 +101,9 @@ impl Observed<'_> {
                 is_start_only: is_serving && !is_error,
             })
         });
-        waits.collect()
+        let mut waits: Vec<Wait> = waits.collect();
+        waits.sort_by(|one, other| one.group.cmp(&other.group));
+        waits
     }
 
     fn of_group(&self, group: &str, wanted: u32) -> Vec<Wait> {

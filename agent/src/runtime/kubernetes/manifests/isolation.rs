@@ -43,7 +43,7 @@ impl Layout<'_> {
         let spec = &self.order.spec;
         let object = spec.pod_source().unwrap_or_default();
         let is_open = |(field, written): &(String, &str)| {
-            field.contains("/headGroupSpec/") && !matches!(*written, "" | "ClusterIP")
+            field.contains("/headGroupSpec/") && protocol::workload::is_exposed(written)
         };
         if KindSpec::texts(&kind.service_types, &object).iter().any(is_open) {
             return self.policy(&[json!({})]);

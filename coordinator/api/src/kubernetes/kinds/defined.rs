@@ -8,7 +8,6 @@ use engine::definitions::Definitions;
 use protocol::kinds::{Hook, KindColumn, KindSpec, group_of, is_custom_group};
 
 use super::super::format::{Cell, Column};
-use super::super::object::to_text;
 use super::super::views::{PHASE_FIELD, Projection, job_phase};
 use super::table::NATIVE;
 use super::{KINDS, Kind, Store, Verb};
@@ -57,9 +56,17 @@ impl Kind {
 /// Returns the kind of an added definition. Watches and errors outlive a change of it, so each distinct definition stays
 /// in memory, which costs a few kilobytes for each change that an administrator makes.
 fn intern(definition: &KindSpec) -> &'static Kind {
-    static KNOWN: LazyLock<Mutex<HashMap<String, &'static Kind>>> = LazyLock::new(Mutex::default);
+    type Interned = (&'static KindSpec, &'static Kind);
+    static KNOWN: LazyLock<Mutex<HashMap<String, Vec<Interned>>>> = LazyLock::new(Mutex::default);
     let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
-    known.entry(to_text(definition)).or_insert_with(|| Kind::of(Box::leak(Box::new(definition.clone()))))
+    let versions = known.entry(definition.name()).or_default();
+    if let Some((_, kind)) = versions.iter().rev().find(|(spec, _)| *spec == definition) {
+        return kind;
+    }
+    let spec = &*Box::leak(Box::new(definition.clone()));
+    let kind = Kind::of(spec);
+    versions.push((spec, kind));
+    kind
 }
 
 async fn definitions(api: &Api, consistency: Consistency) -> Result<Arc<Definitions>, ApiError> {

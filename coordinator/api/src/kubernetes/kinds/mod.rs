@@ -113,7 +113,7 @@ pub fn root(api_version: &str) -> String {
 
 impl Kind {
     pub fn group(&self) -> &'static str {
-        group_and_version(self.api_version).0
+        protocol::kinds::group_of(self.api_version)
     }
 
     /// Returns true if Kubernetes itself has this kind, and so treats it more leniently than that of a CRD.

@@ -13,7 +13,7 @@ use protocol::placement::{add, all_members, members};
 use tokio::time::Instant;
 
 use super::super::super::api_client::RequestError;
-use super::super::super::assignment::{Occupant, assign, free_members};
+use super::super::super::assignment::{Occupant, assign, free_members, nodes_by_rank};
 use super::super::super::defined::report::live_pods;
 use super::super::super::observed::AttemptObjects;
 use super::super::super::pods::{group_of, is_terminating, name_of};
@@ -61,8 +61,8 @@ impl Gate<'_> {
         for group in &placement {
             let (waiting, mut occupants) = self.pods_of(&group.group, objects);
             let occupant = |node| Occupant { bound: Some(node), assigned: None };
-            let closed = offered.iter().filter(|offer| offer.group == group.group).flat_map(|offer| &offer.nodes);
-            occupants.extend(closed.flat_map(|share| (0..share.members).map(|_| share.node.as_str())).map(occupant));
+            let closed = offered.iter().filter(|offer| offer.group == group.group).flat_map(nodes_by_rank);
+            occupants.extend(closed.map(|node| occupant(node.as_str())));
             let mut unusable = free_members(group, &occupants);
             unusable.retain(|node| self.is_unusable(node.as_str()));
             stranded.extend((!unusable.is_empty()).then(|| (group.group.clone(), unusable.len() as u32)));

@@ -9,6 +9,7 @@ use protocol::workload::NativeManifest;
 use serde_json::Value;
 
 use super::super::super::api_client::RequestError;
+use super::super::super::api_client::writes::UnknownFields;
 use super::super::super::failure::{infrastructure, message_of};
 use super::super::super::kinds::{Kind, Manifest};
 use super::super::super::labels::{REVISION, attempt_selector};
@@ -65,7 +66,7 @@ async fn step(context: &AttemptContext, launched: &Manifests) -> Result<(), Atte
         let live = api.send(api.objects(root.kind, Some(&new.namespace)).get(&root.name)).await?;
         let mut object = revised(serde_json::to_value(live).unwrap_or_default(), wanted.object.clone());
         object["metadata"]["uid"] = launched.uid.clone().into();
-        api.replace_strictly(&new.namespace, &Manifest { object, ..root.clone() }).await
+        api.replace(&new.namespace, &Manifest { object, ..root.clone() }, UnknownFields::Reject).await
     };
     update(context, &format!("{} {} can't be updated", root.kind, root.name), replace).await?;
     tracing::info!(attempt = %context.attempt, revision = manifest.revision(), "an object gets a new revision");
@@ -82,7 +83,7 @@ async fn resize_ray_clusters(
         let name = listed.metadata.name.unwrap_or_default();
         let cluster = api.send(api.objects(Kind::RayCluster, Some(namespace)).get(&name)).await?;
         if let Some(object) = with_counts_of(&service.object, serde_json::to_value(cluster).unwrap_or_default()) {
-            api.replace_strictly(namespace, &Manifest { kind: Kind::RayCluster, name, object }).await?;
+            api.replace(namespace, &Manifest { kind: Kind::RayCluster, name, object }, UnknownFields::Reject).await?;
         }
     }
     Ok(())

@@ -78,7 +78,7 @@ fn code(error: &anyhow::Error) -> u8 {
         return 4;
     }
     match error.downcast_ref::<ClientError>() {
-        Some(ClientError::BadServer { .. } | ClientError::BadProxy(_)) => 2,
+        Some(ClientError::Code(_) | ClientError::BadServer { .. } | ClientError::BadProxy(_)) => 2,
         Some(ClientError::Unreachable { .. } | ClientError::Untrusted { .. }) => 4,
         Some(ClientError::Refused { status, .. }) => match (status.code, status.reason.as_str()) {
             (404, _) => 3,

@@ -12,6 +12,9 @@ pub enum ClientError {
     /// No server is configured, or a file of the configuration can't be used.
     #[error(transparent)]
     Config(#[from] ConfigError),
+    /// A directory of code can't be read.
+    #[error(transparent)]
+    Code(#[from] crate::PackError),
     /// The server's address is invalid.
     #[error("invalid server address {url:?}: {problem} (example: http://127.0.0.1:7700)")]
     BadServer {

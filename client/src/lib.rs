@@ -4,6 +4,7 @@ mod admin;
 mod backup;
 mod changes;
 mod clusters;
+mod code;
 mod config;
 pub mod credentials;
 mod dashboard;
@@ -31,6 +32,7 @@ use reqwest::redirect::Policy;
 
 pub use changes::{Change, Changes};
 pub use clusters::{CapacityQuery, ClusterReply};
+pub use code::{Code, PackError, UploadProgress};
 pub use config::{Config, ConfigError};
 pub use dashboard::DashboardConnection;
 pub use error::ClientError;

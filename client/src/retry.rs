@@ -83,12 +83,24 @@ impl Client {
         query: &[(&str, String)],
         body: Option<&[u8]>,
     ) -> Result<ApiResponse, ClientError> {
+        self.request_with(method, path, query, body.map(|body| ("application/json", body)), ONE_TRY).await
+    }
+
+    /// Does the same with a body of any media type, and another time limit for each attempt.
+    pub(crate) async fn request_with(
+        &self,
+        method: Method,
+        path: &[&str],
+        query: &[(&str, String)],
+        body: Option<(&str, &[u8])>,
+        limit: Duration,
+    ) -> Result<ApiResponse, ClientError> {
         let method = &method;
         self.until_answered(move |server, retried| async move {
             let server = &server;
-            let mut request = self.begin(method.clone(), server, path).await?.query(query).timeout(ONE_TRY);
-            if let Some(body) = body {
-                request = request.header("content-type", "application/json").body(body.to_vec());
+            let mut request = self.begin(method.clone(), server, path).await?.query(query).timeout(limit);
+            if let Some((media_type, body)) = body {
+                request = request.header("content-type", media_type).body(body.to_vec());
             }
             let response = match request.send().await {
                 Ok(response) => response,

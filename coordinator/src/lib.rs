@@ -2,6 +2,7 @@
 //! planner loop. Its HTTP API is in the crate `api`.
 
 pub mod backup;
+pub mod code;
 pub mod event_counts;
 pub mod fleet;
 pub mod handle;

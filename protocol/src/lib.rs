@@ -9,6 +9,7 @@
 pub mod access;
 pub mod api;
 pub mod capacity;
+pub mod code;
 pub mod codec;
 pub mod control;
 pub mod data;

@@ -11,6 +11,9 @@
 //! Lines are not encrypted. An attacker who holds them back causes only what the guard is there
 //! for.
 //!
+//! A pod with uploaded code first sends `code ATTEMPT MAC`. The response is the length of the code's index in four bytes,
+//! the index, and its chunks. The pod checks all of them against the digest in its own environment.
+//!
 //! # Versions
 //!
 //! A guard lives as long as its pod, so agents of later and earlier releases talk to it.
@@ -167,6 +170,36 @@ impl PermissionRequest {
         let ttl_ms: u64 = ttl_ms.parse().ok()?;
         let matches = nonce == self.nonce && asked == self.asked.to_string();
         (matches && key.verifies(&self.signed_answer(ttl_ms, &fields), mac)).then_some(ttl_ms)
+    }
+}
+
+/// A pod's request for the code of its attempt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CodeRequest<'a> {
+    /// The attempt that it claims to be from.
+    pub attempt: &'a str,
+    mac: &'a str,
+}
+
+impl<'a> CodeRequest<'a> {
+    /// Returns the line to send.
+    pub fn line(attempt: &str, key: &Key) -> String {
+        format!("code {attempt} {}\n", key.sign(&Self::signed_text(attempt)))
+    }
+
+    /// Returns `None` if the line is not such a request.
+    pub fn read(line: &'a str) -> Option<Self> {
+        let (attempt, mac) = line.trim_end().strip_prefix("code ")?.split_once(' ')?;
+        Some(Self { attempt, mac })
+    }
+
+    /// Returns true if its sender has this key.
+    pub fn is_signed_with(&self, key: &Key) -> bool {
+        key.verifies(&Self::signed_text(self.attempt), self.mac)
+    }
+
+    fn signed_text(attempt: &str) -> String {
+        format!("pod wants code {attempt}")
     }
 }
 

@@ -2,11 +2,12 @@
 //! leader and already runs its watches, so that it knows the state of the cluster at once.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use protocol::control::Price;
 use protocol::identity::Identity;
-use protocol::quic::{Visitors, agent_config};
+use protocol::quic::{CODE_ALPN, CodeLink, Visitors, agent_config, client_config};
 use quinn::Endpoint;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -26,9 +27,13 @@ use crate::kube::federation::FederationId;
 use crate::kube::leadership::Leadership;
 use crate::kube::review::Reviewer;
 use crate::runtime::any::AnyRuntime;
+use crate::runtime::code::CodeCache;
 use crate::runtime::kubernetes::KubernetesRuntime;
 use crate::runtime::process::{ProcessConfig, ProcessRuntime};
 use crate::runtime::{LOG_RETENTION, RuntimeEvent};
+
+/// The folder of the cache of uploaded code.
+const CODE_FOLDER: &str = "code";
 
 /// A prepared agent that doesn't act yet.
 pub struct PreparedAgent {
@@ -91,7 +96,12 @@ pub async fn prepare(mut config: Config) -> Result<PreparedAgent, StartError> {
             ownership: kube::Ownership { cluster: cluster.to_string(), federation: settings.federation.clone() },
         };
         let (published, facts) = watch::channel(kube::Facts::default());
+        let code = match &settings.log_folder {
+            Some(logs) => logs.with_file_name(CODE_FOLDER),
+            None => config.cache_dir.join(CODE_FOLDER).join(cluster.as_str()),
+        };
         let runtime = AnyRuntime::Kubernetes(KubernetesRuntime::new(client.clone(), settings, told));
+        runtime.set_code_cache(code_cache(code, &connectors, &config)?);
         let ((said, capacity), (tell, told)) = (mpsc::channel(KUBERNETES_INBOX), watch::channel(false));
         let reviewer = listener.is_some().then(|| Arc::new(Reviewer::new(client.clone(), tokens)));
         tasks.spawn(stop.clone().run_until_cancelled_owned(kube::policies::follow(client.clone(), policies)));
@@ -137,6 +147,7 @@ pub async fn prepare(mut config: Config) -> Result<PreparedAgent, StartError> {
         users: config.job_users,
     };
     let runtime = AnyRuntime::Process(ProcessRuntime::new(process, told)?);
+    runtime.set_code_cache(code_cache(config.data_dir.join(CODE_FOLDER), &connectors, &config)?);
     Ok(PreparedAgent {
         config,
         runtime,
@@ -171,6 +182,17 @@ fn connectors(config: &Config, health: &Health) -> Result<Vec<Connector>, StartE
         health: health.clone(),
     });
     Ok(connectors.collect())
+}
+
+fn code_cache(folder: PathBuf, connectors: &[Connector], config: &Config) -> Result<CodeCache, StartError> {
+    let tls = client_config(&config.credentials, CODE_ALPN)?;
+    let links = connectors.iter().map(|connector| CodeLink {
+        endpoint: connector.endpoint.clone(),
+        config: tls.clone(),
+        replica: connector.replica,
+        address: connector.address.clone(),
+    });
+    Ok(CodeCache::new(folder, links.collect()))
 }
 
 impl PreparedAgent {

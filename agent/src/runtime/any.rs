@@ -5,6 +5,7 @@ use protocol::control::{AttemptState, LaunchOrder};
 use protocol::ids::{AttemptId, CommandNumber, MonotonicMs};
 use protocol::workload::{Features, Framework};
 
+use super::code::CodeCache;
 use super::kubernetes::{self, KubernetesLog, KubernetesRuntime};
 use super::page::{Page, PageError};
 use super::process::{self, LogStream, ProcessRuntime, Progress, ProvisionError};
@@ -89,6 +90,14 @@ impl AnyRuntime {
         }
     }
 
+    /// Sets the cache of uploaded code. Must be called once, before any attempt starts.
+    pub fn set_code_cache(&self, cache: CodeCache) {
+        match self {
+            AnyRuntime::Process(runtime) => runtime.set_code_cache(cache),
+            AnyRuntime::Kubernetes(runtime) => runtime.set_code_cache(cache),
+        }
+    }
+
     /// Waits until an attempt is gone. Returns at once if it is unknown.
     pub async fn ended(&self, attempt: AttemptId) {
         match self {
@@ -117,7 +126,8 @@ impl AnyRuntime {
     pub fn features(&self) -> Features {
         match self {
             AnyRuntime::Process(_) => Features::OF_PROCESSES,
-            AnyRuntime::Kubernetes(_) => Features::OF_KUBERNETES,
+            // Pods get their code with the guard's program.
+            AnyRuntime::Kubernetes(runtime) => Features { code: runtime.fences(), ..Features::OF_KUBERNETES },
         }
     }
 

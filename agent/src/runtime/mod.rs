@@ -5,6 +5,7 @@
 //! [`kubernetes`] as objects of a cluster.
 
 pub mod any;
+pub mod code;
 pub mod kubernetes;
 pub mod members;
 pub mod page;

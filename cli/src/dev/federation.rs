@@ -139,6 +139,7 @@ impl Federation {
             peers,
             workload_issuer,
             storage_limits,
+            code: Default::default(),
         };
         let gate = self.sign_in.as_ref().map(|sign_in| sign_in.gate(http.local_addr()?)).transpose()?;
         let running = coordinator::run::start(config).await.with_context(|| format!("coordinator {id}"))?;

@@ -30,6 +30,13 @@ pub fn bar(steps: u64) -> ProgressBar {
     bar
 }
 
+/// Returns a progress bar for bytes. It appears with its first update.
+pub fn transfer(message: &'static str) -> ProgressBar {
+    let template = "{msg} {bar:24} {bytes}/{total_bytes} {bytes_per_sec}";
+    let style = ProgressStyle::with_template(template).expect("a constant template is valid");
+    ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr()).with_style(style).with_message(message)
+}
+
 /// Runs a future, and shows a spinner if it takes longer than two seconds.
 pub async fn with_spinner<T>(message: &'static str, work: impl Future<Output = T>) -> T {
     let mut work = std::pin::pin!(work);

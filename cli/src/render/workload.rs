@@ -144,6 +144,9 @@ pub fn page(workload: &WorkloadObject, out: &Out) -> String {
     if let Some(limit) = workload.spec.time_limit {
         field("Time limit", limit.to_string());
     }
+    if let Some(code) = &workload.spec.code {
+        field("Code", code.clone());
+    }
     if let Some(dir) = &workload.spec.working_dir {
         field("Directory", dir.clone());
     }

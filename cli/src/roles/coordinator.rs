@@ -11,13 +11,14 @@ use agent::listen;
 use anyhow::Context;
 use api::metrics::PoolMetrics;
 use api::sign_in::Gate;
+use coordinator::code::{Bucket, CodeSettings};
 use coordinator::identity::renewal::RenewalIssuer;
 use coordinator::identity::workload_tokens::IssuerUrl;
 use coordinator::replica::StorageLimits;
 use protocol::identity::Identity;
 use protocol::ids::ReplicaId;
 use protocol::quic::{Address, Credentials};
-use protocol::resources::DataSize;
+use protocol::resources::{DataSize, Span};
 
 use super::{Peer, by_id, runtime};
 use crate::shutdown::ShutdownSignal;
@@ -74,6 +75,19 @@ pub struct Args {
     /// The maximum size for a single namespace
     #[arg(long, value_name = "SIZE", default_value = "512Mi")]
     pub max_stored_of_namespace: DataSize,
+    /// Keep uploaded code in this bucket instead of the replicas' disks. AWS_ENDPOINT_URL, AWS_REGION and the usual
+    /// variables with credentials apply
+    #[arg(long, value_name = "s3://BUCKET/PREFIX")]
+    pub code_store: Option<Bucket>,
+    /// The maximum size of all uploaded code
+    #[arg(long, value_name = "SIZE", default_value = "4Gi")]
+    pub max_code: DataSize,
+    /// The maximum size of the code of a single namespace
+    #[arg(long, value_name = "SIZE", default_value = "2Gi")]
+    pub max_code_of_namespace: DataSize,
+    /// How long code is kept after its last use. Workloads that have not ended always keep theirs
+    #[arg(long, value_name = "TIME", default_value = "14d")]
+    pub code_expiry: Span,
     /// The requests of pods in submitted manifests that have none. A LimitRange of their namespace
     /// takes precedence
     #[arg(long, value_name = "cpu=N,memory=SIZE", default_value_t)]
@@ -110,6 +124,12 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         storage_limits: StorageLimits {
             all: bytes(args.max_stored),
             per_namespace: bytes(args.max_stored_of_namespace),
+        },
+        code: CodeSettings {
+            bucket: args.code_store,
+            max_bytes: bytes(args.max_code),
+            max_bytes_of_namespace: bytes(args.max_code_of_namespace),
+            expiry: args.code_expiry,
         },
     };
     let gate = access.map(|access| Gate::new(access, || AuditLog::open(&audit_dir), args.http)).transpose()?;

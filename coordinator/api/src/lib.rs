@@ -52,6 +52,7 @@ use self::routes::RouteTable;
 use self::server::ConnectionLimits;
 use self::sign_in::{Gate, Session};
 use self::workloads::reasons::Reasons;
+use coordinator::code::CodeStore;
 use coordinator::handle::{Consistency, Handle, View};
 use coordinator::identity::workload_tokens::IssuerUrl;
 use coordinator::run::{Installation, Running};
@@ -78,6 +79,8 @@ pub struct Settings {
     pub gate: Option<Arc<Gate>>,
     /// The resources of the replica, for warnings before they run out.
     pub installation: Option<Installation>,
+    /// The store for uploaded code; with `None`, workloads with code are refused.
+    pub code: Option<CodeStore>,
     /// Ends long-lived responses (watches, logs, events, dashboards) when it is cancelled.
     pub stopping: CancellationToken,
 }
@@ -93,6 +96,7 @@ impl Default for Settings {
             default_requests: DefaultRequests::default(),
             gate: None,
             installation: None,
+            code: None,
             stopping: CancellationToken::new(),
         }
     }
@@ -279,12 +283,14 @@ pub fn serve_beside_with(
     let address = http.local_addr()?;
     let (handle, issuer) = (running.handle.clone(), running.workload_issuer.clone());
     let installation = Some(running.installation.clone());
+    let code = Some(running.code.clone());
     running.spawn_beside(|stopping| async move {
         let tls = listeners.gate.as_ref().and_then(|gate| gate.tls());
         let settings = Settings {
             stopping: stopping.clone(),
             gate: listeners.gate,
             installation,
+            code,
             issuer,
             allowed_hosts: listeners.allowed_hosts,
             default_requests: listeners.default_requests,
@@ -311,10 +317,13 @@ pub fn serve_beside_with(
 /// layer costs every request a copy of the service and a heap allocation.
 async fn wrap_request(State(api): State<Api>, mut request: Request, next: Next) -> Response {
     let takes_lists = ["/workloads", "/submissions"].iter().any(|end| request.uri().path().ends_with(end));
-    DefaultBodyLimit::max(if takes_lists { protocol::api::MAX_LIST_BYTES } else { body::MAX_BODY }).apply(&mut request);
+    let (max_body, limit) = match request.uri().path().starts_with(workloads::code::PATH) {
+        true => (code_archive::MAX_CHUNK, workloads::code::TIME_LIMIT),
+        false => (if takes_lists { protocol::api::MAX_LIST_BYTES } else { body::MAX_BODY }, api.settings().timeout * 2),
+    };
+    DefaultBodyLimit::max(max_body).apply(&mut request);
     let counted = metrics::RequestTimer::begin(&request);
     let span = counted.span();
-    let limit = api.settings().timeout * 2;
     let response = async {
         match (&api.settings().gate, origin::check(&request, &api.settings().allowed_hosts)) {
             (_, Err(refused)) => refused.into_response(),

@@ -189,6 +189,7 @@ fn without_new_fields(mut spec: WorkloadSpec) -> WorkloadSpec {
         time_limit: None,
         hold: false,
         schedule: None,
+        code: None,
         ..spec
     }
 }

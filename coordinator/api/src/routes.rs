@@ -137,6 +137,8 @@ fn of_workloads(routes: Routes) -> Routes {
         .on(&one("GET", "/tasks"), ("list", "tasks"), InNamespace(Viewer), workloads::tasks::list::get)
         .on(&one("POST", "/tasks/cancel"), ("cancel", "tasks"), InNamespace(Submitter), workloads::tasks::cancel)
         .on(&one("POST", "/rerun"), ("rerun", "workloads"), InNamespace(Submitter), workloads::tasks::rerun)
+        .on("POST /code/{namespace}", ("upload", "code"), InNamespace(Submitter), workloads::code::register)
+        .on("PUT /code/{namespace}/{name}", ("upload", "chunks"), InNamespace(Submitter), workloads::code::put)
         .on("GET /logs/{namespace}/{name}", ("get", "logs"), InNamespace(Viewer), logs::get)
         .on_all(aliased("POST", "/dashboard"), ("open", "dashboards"), InNamespace(Submitter), dashboard::post)
 }

@@ -1,25 +1,34 @@
 //! Backups: the whole replicated state as of one log entry, in a file with its own checksum.
 //!
 //! The file consists of a line of text that names its format, the length of a record with numbered
-//! fields, that record, the archived workloads one by one, and the SHA-256 of everything before.
+//! fields, that record, the archived workloads and the parts of uploaded code one by one, and the SHA-256 of everything before.
 //! The API creates it piece by piece, so it may be larger than the memory.
 
 pub mod restore;
 
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use code_archive::Index;
 use engine::Phase;
 use engine::state::State;
+use protocol::code::ContentKind;
 use protocol::codec::{CodecError, decode_record, encode_record};
 use protocol::ids::{LogIndex, ReplicaId, Term, UnixMs};
 use record::Record;
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN, digest};
 use serde::Serialize;
 
+use crate::code::{CodeError, Location, in_use};
 use crate::handle::View;
 use crate::raft::store::{ArchiveReadError, ArchiveReader, ArchivedRecord, ArchivedRecords};
 
 /// The first line of every backup. The number only changes for differences that a reader can't
 /// detect in the record.
 const BEGINNING: &[u8] = b"Tidewater backup 1\n";
+/// Stands for the number of an archived workload before a part of uploaded code, which is its path, a line break and its
+/// content. Releases that don't know it can't read a state in which a workload has code.
+const CODE: u64 = u64::MAX;
 /// The size at which a piece is passed on, in bytes.
 const PIECE: usize = 1024 * 1024;
 
@@ -59,6 +68,8 @@ pub struct Backup {
     pub state: State,
     /// The archived workloads, as their encoded records.
     pub archived: Vec<ArchivedRecord>,
+    /// The code of the workloads that had not ended, unless a bucket has it.
+    pub code: Vec<(Location, Vec<u8>)>,
 }
 
 /// The data for a backup, as of one point in time.
@@ -80,6 +91,9 @@ pub enum SourceError {
     /// The archived workloads can't be read.
     #[error(transparent)]
     Archive(#[from] ArchiveReadError),
+    /// Uploaded code can't be read.
+    #[error(transparent)]
+    Code(#[from] CodeError),
     /// The client has gone away.
     #[error("the client has gone away")]
     Gone,
@@ -154,7 +168,19 @@ impl BackupSource {
     ///
     /// # Errors
     /// After an error, the pieces are not a valid backup.
-    pub fn write(self, mut give: impl FnMut(Vec<u8>) -> bool) -> Result<(), SourceError> {
+    pub fn write(self, give: impl FnMut(Vec<u8>) -> bool) -> Result<(), SourceError> {
+        self.write_with_code(|_| Ok(None), give)
+    }
+
+    /// Does the same with the code that `load` provides. It returns `None` for what is to be left out.
+    ///
+    /// # Errors
+    /// After an error, the pieces are not a valid backup.
+    pub fn write_with_code(
+        self,
+        load: impl Fn(&Location) -> Result<Option<Bytes>, CodeError>,
+        mut give: impl FnMut(Vec<u8>) -> bool,
+    ) -> Result<(), SourceError> {
         let Self { release, taken_at, term, voters, state, archived } = self;
         let body = encode_record(&Body { release, taken_at, term, voters, state: encode_record(&state)? })?;
         let mut checksum = Context::new(&SHA256);
@@ -175,6 +201,19 @@ impl BackupSource {
             }
         }
         add(piece)?;
+        let mut wanted = in_use(&state);
+        let mut seen = BTreeSet::new();
+        while let Some(location) = wanted.pop_first() {
+            let Some(content) = load(&location)? else { continue };
+            if location.kind == ContentKind::Index {
+                let chunks = Index::parse(&content).map_err(CodeError::from)?.chunks;
+                let chunks = chunks.iter().map(|chunk| Location::chunk(&location.namespace, chunk.digest));
+                wanted.extend(chunks.filter(|chunk| seen.insert(chunk.clone())));
+            }
+            let path = location.path() + "\n";
+            let length = (path.len() + content.len()) as u64;
+            add([&CODE.to_be_bytes(), &length.to_be_bytes(), path.as_bytes(), &content].concat())?;
+        }
         if give(checksum.finish().as_ref().to_vec()) { Ok(()) } else { Err(SourceError::Gone) }
     }
 }
@@ -183,6 +222,11 @@ impl BackupSource {
 fn counted(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = bytes.split_first_chunk()?;
     rest.split_at_checked(usize::try_from(u64::from_be_bytes(*length)).ok()?)
+}
+
+fn part_of_code(bytes: &[u8]) -> Option<(Location, Vec<u8>)> {
+    let (path, content) = bytes.split_at(bytes.iter().position(|byte| *byte == b'\n')?);
+    Some((Location::parse(str::from_utf8(path).ok()?)?, content[1..].to_vec()))
 }
 
 impl Backup {
@@ -206,13 +250,17 @@ impl Backup {
             cause => cause.into(),
         })?;
         let mut archived = vec![];
+        let mut code = vec![];
         while let Some((number, counted_rest)) = rest.split_first_chunk() {
             let (bytes, after) = counted(counted_rest).ok_or_else(damaged)?;
-            archived.push((u64::from_be_bytes(*number), bytes.to_vec()));
+            match u64::from_be_bytes(*number) {
+                CODE => code.push(part_of_code(bytes).ok_or_else(damaged)?),
+                number => archived.push((number, bytes.to_vec())),
+            }
             rest = after;
         }
         let Body { release, taken_at, term, voters, .. } = body;
-        Ok(Self { release, taken_at, term, voters, state, archived })
+        Ok(Self { release, taken_at, term, voters, state, archived, code })
     }
 
     /// Summarises the backup.

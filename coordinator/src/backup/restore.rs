@@ -4,20 +4,22 @@
 
 use std::fs;
 use std::io;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use protocol::codec::CodecError;
 use protocol::ids::{ReplicaId, UnixMs};
 
 use super::Backup;
+use crate::code;
 use crate::raft::Store;
 use crate::raft::store::{LogPosition, MakeError, UNFINISHED};
 use crate::raft::wire::ConfState;
 use crate::replica::snapshot_of;
 
 /// Entries of an empty directory: file systems create the first one in their root, and an
-/// interrupted restore leaves the other.
-const NO_DATA: [&str; 2] = ["lost+found", UNFINISHED];
+/// interrupted restore leaves the others.
+const NO_DATA: [&str; 3] = ["lost+found", UNFINISHED, code::FOLDER];
 
 /// The replica whose directory is created.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -87,6 +89,7 @@ pub fn restore(backup: &Backup, dir: &Path, target: &RestoreTarget, now: UnixMs)
         }
     }
     let state = backup.state.clone().restored().map_err(RestoreError::State)?;
+    restore_code(backup, &dir.join(code::FOLDER)).map_err(failed)?;
     let mut voters = target.voters.clone();
     voters.sort_unstable();
     let at = LogPosition { index: state.applied.0, term: backup.term.0 };
@@ -94,6 +97,18 @@ pub fn restore(backup: &Backup, dir: &Path, target: &RestoreTarget, now: UnixMs)
     let held = (snapshot_of(&state)?, at, &backup.archived[..]);
     Store::make_from(dir, target.replica, held, conf_state, first_term(backup, now))
         .map_err(|cause| RestoreError::Store { dir: dir.to_owned(), cause: cause.into() })
+}
+
+fn restore_code(backup: &Backup, folder: &Path) -> io::Result<()> {
+    for (location, content) in &backup.code {
+        let path = folder.join(location.path());
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(path.with_file_name(""))?;
+        fs::write(path, content)?;
+    }
+    if !backup.code.is_empty() {
+        rustix::fs::syncfs(fs::File::open(folder)?)?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

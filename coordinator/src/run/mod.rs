@@ -15,20 +15,21 @@ use std::sync::Arc;
 use protocol::identity::Identity;
 use protocol::ids::ReplicaId;
 use protocol::quic::{
-    Address, COORDINATOR_ALPNS, Credentials, IdentityError, PEER_ALPN, TlsError, client_config, endpoint_config,
-    server_config,
+    Address, CODE_ALPN, COORDINATOR_ALPNS, CodeLink, Credentials, IdentityError, PEER_ALPN, TlsError, client_config,
+    endpoint_config, server_config,
 };
 use quinn::{Endpoint, TokioRuntime};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::code::{CodeError, CodeSettings, CodeStore};
 use crate::handle::Handle;
 use crate::identity::renewal::RenewalIssuer;
 use crate::identity::workload_tokens::{self, Issuer, IssuerUrl, KeyError};
 use crate::raft::{Driver, DriverConfig, Store, driver, store};
 use crate::replica::{Fatal, Replica, Settings, StorageLimits};
-use crate::transport::{Certificates, INBOX_CAPACITY, PeerLinks, accept, follow_revocations};
+use crate::transport::{Certificates, INBOX_CAPACITY, PeerLinks, Services, accept, follow_revocations};
 pub use log_writer::LogWriter;
 
 /// The configuration of a coordinator.
@@ -50,6 +51,8 @@ pub struct Config {
     pub workload_issuer: Option<IssuerUrl>,
     /// The limits on stored specifications. They should be the same on all replicas.
     pub storage_limits: StorageLimits,
+    /// Where uploaded code is kept, and how much.
+    pub code: CodeSettings,
 }
 
 /// The reason why a coordinator did not start.
@@ -67,6 +70,9 @@ pub enum StartError {
     /// The key for workload tokens can't be read or created.
     #[error(transparent)]
     Key(#[from] KeyError),
+    /// The store for code can't be opened.
+    #[error(transparent)]
+    Code(#[from] CodeError),
     /// The certificates can't be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
@@ -114,6 +120,8 @@ pub struct Running {
     pub workload_issuer: Option<IssuerUrl>,
     /// Its resources that may run out.
     pub installation: Installation,
+    /// Its store for uploaded code.
+    pub code: CodeStore,
     endpoint: Endpoint,
     stop: CancellationToken,
     tasks: TaskTracker,
@@ -169,6 +177,14 @@ pub async fn start(config: Config) -> Result<Running, StartError> {
         Some(url) => Some(Issuer::open(url.clone(), config.id, &config.data_dir, handle.clone())?),
         None => None,
     };
+    let code_config = client_config(&config.credentials, CODE_ALPN)?;
+    let code_links = config.peers.iter().map(|(replica, address)| CodeLink {
+        endpoint: endpoint.clone(),
+        config: code_config.clone(),
+        replica: *replica,
+        address: address.clone(),
+    });
+    let code = CodeStore::open(config.code, &config.data_dir, handle.clone(), code_links.collect())?;
     let peer_config = client_config(&config.credentials, PEER_ALPN)?;
     let peers = PeerLinks::start(&endpoint, &peer_config, &config.peers, &inbox, &certificates, &tasks, &stop);
     let spawner = tokio::runtime::Handle::current();
@@ -182,7 +198,9 @@ pub async fn start(config: Config) -> Result<Running, StartError> {
     tasks.spawn(stop.clone().run_until_cancelled_owned(retention::enforce(handle.clone(), config.storage_limits)));
     tasks.spawn(follow_revocations(handle.clone(), revocations, stop.clone()));
     tasks.spawn(certificates.clone().keep_own(inbox.clone(), stop.clone()));
-    tasks.spawn(accept(endpoint.clone(), voters, inbox, issuer, certificates, tasks.clone(), stop.clone()));
+    tasks.spawn(stop.clone().run_until_cancelled_owned(Box::pin(code.clone().maintain())));
+    let services = Services { issuer, code: Some(code.clone()) };
+    tasks.spawn(accept(endpoint.clone(), voters, inbox, services, certificates, tasks.clone(), stop.clone()));
     tracing::info!(id = %config.id, %quic, "coordinator started");
     let workload_issuer = config.workload_issuer;
     Ok(Running {
@@ -191,6 +209,7 @@ pub async fn start(config: Config) -> Result<Running, StartError> {
         quic,
         workload_issuer,
         installation,
+        code,
         endpoint,
         stop,
         tasks,

@@ -7,12 +7,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use protocol::identity::Identity;
 use protocol::ids::ReplicaId;
-use protocol::quic::{AGENT_ALPN, Holder, PACKED_AGENT_ALPN, PEER_ALPN, negotiated_protocol};
+use protocol::quic::{AGENT_ALPN, CODE_ALPN, Holder, PACKED_AGENT_ALPN, PEER_ALPN, negotiated_protocol};
 use quinn::{Connection, Endpoint, Incoming, VarInt};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::{Certificates, Inbox, agents, peers};
+use crate::code::CodeStore;
 use crate::identity::workload_tokens::Issuer;
 use crate::sessions::SessionId;
 
@@ -21,12 +22,21 @@ const REFUSED: VarInt = VarInt::from_u32(1);
 /// The number of open connections above which a peer must first prove its address.
 const RETRY_ABOVE: usize = 64;
 
-/// Accepts connections until cancelled. Agents get workload tokens from `issuer`.
+/// The parts of a replica that answer requests without its core.
+#[derive(Clone, Default)]
+pub struct Services {
+    /// The issuer of workload tokens.
+    pub issuer: Option<Arc<Issuer>>,
+    /// The store of uploaded code.
+    pub code: Option<CodeStore>,
+}
+
+/// Accepts connections until cancelled.
 pub async fn accept(
     endpoint: Endpoint,
     voters: BTreeSet<ReplicaId>,
     inbox: Inbox,
-    issuer: Option<Arc<Issuer>>,
+    services: Services,
     certificates: Certificates,
     tasks: TaskTracker,
     stop: CancellationToken,
@@ -44,10 +54,11 @@ pub async fn accept(
             continue;
         }
         let (inbox, voters, stop, sessions) = (inbox.clone(), voters.clone(), stop.clone(), sessions.clone());
-        let (issuer, certificates) = (issuer.clone(), certificates.clone());
+        let services = services.clone();
+        let certificates = certificates.clone();
         tasks.spawn(async move {
             tokio::select! {
-                () = handle_connection(incoming, &voters, inbox, issuer, &certificates, &sessions) => {}
+                () = handle_connection(incoming, &voters, inbox, services, &certificates, &sessions) => {}
                 () = stop.cancelled() => {}
             }
         });
@@ -58,7 +69,7 @@ async fn handle_connection(
     incoming: Incoming,
     voters: &BTreeSet<ReplicaId>,
     inbox: Inbox,
-    issuer: Option<Arc<Issuer>>,
+    Services { issuer, code }: Services,
     certificates: &Certificates,
     sessions: &AtomicU64,
 ) {
@@ -84,6 +95,14 @@ async fn handle_connection(
                 let id = SessionId(sessions.fetch_add(1, Ordering::Relaxed));
                 let agent = agents::Agent { cluster: cluster.clone(), holder: holder.clone() };
                 agents::serve(connection.clone(), id, agent, inbox, issuer, certificates).await;
+            }
+            (Some(CODE_ALPN), Identity::Replica(id))
+                if let Some(code) = code.as_ref().filter(|_| voters.contains(id)) =>
+            {
+                super::code::serve_peer(&connection, code).await;
+            }
+            (Some(CODE_ALPN), Identity::Cluster(cluster)) if let Some(code) = &code => {
+                super::code::serve_agent(&connection, code, cluster).await;
             }
             (_, identity) => refuse(&connection, &format!("{identity} may not connect here with this protocol")),
         }

@@ -7,6 +7,7 @@
 mod accept;
 mod agents;
 mod certificates;
+mod code;
 mod pages;
 mod peers;
 #[cfg(test)]
@@ -19,7 +20,7 @@ use tokio::sync::mpsc;
 
 use crate::replica::Input;
 
-pub use accept::accept;
+pub use accept::{Services, accept};
 pub use agents::{AgentLink, read_log};
 pub use certificates::{Certificates, follow_revocations};
 pub use pages::open_page;

@@ -133,8 +133,13 @@ fn entry(
         let problem = format!("it is {written}, but {setting} is {wanted}: leave one of them out");
         errors.push(SpecError { field: "metadata.namespace".into(), problem });
     }
-    if let Some(Err(problem)) = directory.map(|directory| source::make_absolute(&mut spec.working_dir, directory)) {
-        errors.push(SpecError { field: "spec.workingDir".into(), problem });
+    let (field, path) = match &spec.code {
+        None => ("spec.workingDir", Some(&mut spec.working_dir)),
+        Some(code) if code.starts_with(protocol::code::DIGEST_PREFIX) => ("spec.code", None),
+        Some(_) => ("spec.code", Some(&mut spec.code)),
+    };
+    if let Some(Err(problem)) = path.zip(directory).map(|(path, directory)| source::make_absolute(path, directory)) {
+        errors.push(SpecError { field: field.into(), problem });
     }
     for error in errors.iter_mut().filter(|_| is_native) {
         error.field = match ScheduledKind::of(spec) {

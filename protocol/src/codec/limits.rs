@@ -3,6 +3,7 @@
 use record::Record;
 
 use crate::capacity::CapacityFrame;
+use crate::code::{CodeAnswer, CodeRequest};
 use crate::control::{AgentMessage, CoordinatorMessage, Opening, PageAnswer};
 use crate::identity::CertificateNotice;
 use crate::node::{NodeFrame, NodeOrder, NodeToken};
@@ -43,6 +44,8 @@ limits! {
     Opening: KIB,
     PageAnswer: 4 * KIB,
     CertificateNotice: MIB,
+    CodeRequest: 3 * MIB,
+    CodeAnswer: 3 * MIB,
     TokenRequest: KIB,
     TokenAnswer: 8 * KIB,
 }

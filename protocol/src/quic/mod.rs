@@ -5,6 +5,7 @@
 //! the coordinator and agents enable.
 
 mod address;
+mod code;
 mod connect;
 mod credentials;
 mod frames;
@@ -18,6 +19,7 @@ mod trust;
 
 pub use crate::relay::relay;
 pub use address::{Address, AddressError};
+pub use code::{CodeLink, request_code};
 pub use connect::ConnectFailed;
 pub use credentials::Credentials;
 pub use frames::{FrameError, read_frame, read_known_frame, write_agent_frame, write_frame, write_queued};
@@ -29,8 +31,8 @@ pub use notices::{next_notice, send_notice};
 pub use restart::endpoint_config;
 pub use stream::BytesBothWays;
 pub use tls::{
-    AGENT_ALPN, COORDINATOR_ALPNS, NODE_ALPN, PACKED_AGENT_ALPN, PEER_ALPN, TlsError, Visitors, agent_config,
-    anonymous_client_config, client_config, client_config_without_certificate, node_server_config, read_ca,
-    server_config, transport, welcome,
+    AGENT_ALPN, CODE_ALPN, COORDINATOR_ALPNS, NODE_ALPN, PACKED_AGENT_ALPN, PEER_ALPN, TlsError, Visitors,
+    agent_config, anonymous_client_config, client_config, client_config_without_certificate, node_server_config,
+    read_ca, server_config, transport, welcome,
 };
 pub use trust::{FEDERATION_PREFIX, federation_of, is_issued_by, read_cas, read_certificates};

@@ -23,8 +23,10 @@ pub const PEER_ALPN: &[u8] = b"tidewater-peer/2";
 pub const AGENT_ALPN: &[u8] = b"tidewater-agent/1";
 /// The same with scheduling facts, and columns of capacity that may be packed. Release 0.2.0 does not know it.
 pub const PACKED_AGENT_ALPN: &[u8] = b"tidewater-agent/2";
+/// The protocol with which replicas and agents transfer uploaded code.
+pub const CODE_ALPN: &[u8] = b"tidewater-code/1";
 /// The protocols that a coordinator serves. It chooses the first one that the client offers too.
-pub const COORDINATOR_ALPNS: &[&[u8]] = &[PEER_ALPN, PACKED_AGENT_ALPN, AGENT_ALPN];
+pub const COORDINATOR_ALPNS: &[&[u8]] = &[PEER_ALPN, PACKED_AGENT_ALPN, AGENT_ALPN, CODE_ALPN];
 /// The protocol between a node and its cluster's agent.
 pub const NODE_ALPN: &[u8] = b"tidewater-node/1";
 

@@ -25,6 +25,12 @@ impl WorkloadSpec {
             return found;
         }
         self.check_texts(&mut bad);
+        if self.code.is_some() && self.working_dir.is_some() {
+            bad("spec.workingDir".into(), "spec.code is the working directory: leave one of them out".into());
+        }
+        if self.code.as_deref() == Some("") {
+            bad("spec.code".into(), "it is empty: name a directory, such as .".into());
+        }
         for name in self.env.keys() {
             if name.is_empty() || name.contains(['=', '\0']) {
                 bad(format!("spec.env[{name:?}]"), "the name of a variable must not be empty or contain '='".into());
@@ -193,6 +199,7 @@ impl WorkloadSpec {
         };
         self.env.iter().for_each(|(name, value)| check(format_args!("spec.env[{name:?}]"), value));
         self.working_dir.iter().for_each(|dir| check(format_args!("spec.workingDir"), dir));
+        self.code.iter().for_each(|code| check(format_args!("spec.code"), code));
         self.ray.iter().for_each(|ray| check(format_args!("spec.ray.entrypoint"), &ray.entrypoint));
         if let Some(spark) = &self.spark {
             check(format_args!("spec.spark.main"), &spark.main);

@@ -24,12 +24,15 @@ pub enum Feature {
     Arrays,
     /// The fields of a Job that say how its pods are retried.
     RunPolicy,
+    /// `spec.code`.
+    Code,
 }
 
 impl Feature {
     /// Describes the clusters that support it.
     pub fn supported_by(self) -> &'static str {
         match self {
+            Feature::Code => "a cluster with an agent of 0.3.0 or later, which in Kubernetes needs --guard-image",
             Feature::Launcher | Feature::Arrays => "a cluster with an agent of 0.3.0 or later",
             Feature::Volumes | Feature::PodTemplate | Feature::ResourceClaims | Feature::RunPolicy => {
                 "a Kubernetes cluster with an agent of 0.3.0 or later"
@@ -47,6 +50,7 @@ impl fmt::Display for Feature {
             Feature::PodTemplate => "spec.podTemplate",
             Feature::ResourceClaims => "resourceClaims",
             Feature::Arrays => "spec.array",
+            Feature::Code => "spec.code",
             Feature::RunPolicy => "the retries or fixed names of a manifest",
         })
     }
@@ -72,6 +76,9 @@ pub struct Features {
     /// [`Feature::RunPolicy`].
     #[n(5, default, level = 7)]
     pub run_policy: bool,
+    /// [`Feature::Code`].
+    #[n(6, default, level = 7)]
+    pub code: bool,
 }
 
 impl Features {
@@ -83,6 +90,7 @@ impl Features {
         resource_claims: false,
         arrays: true,
         run_policy: false,
+        code: true,
     };
     /// What a Kubernetes cluster supports.
     pub const OF_KUBERNETES: Self = Self {
@@ -92,6 +100,7 @@ impl Features {
         resource_claims: true,
         arrays: true,
         run_policy: true,
+        code: true,
     };
 
     /// Returns the first of these features that is not supported.
@@ -102,6 +111,7 @@ impl Features {
             (Feature::ResourceClaims, self.resource_claims && !supported.resource_claims),
             (Feature::Launcher, self.launcher && !supported.launcher),
             (Feature::Arrays, self.arrays && !supported.arrays),
+            (Feature::Code, self.code && !supported.code),
             (Feature::RunPolicy, self.run_policy && !supported.run_policy),
         ]
         .into_iter()
@@ -121,6 +131,7 @@ impl WorkloadSpec {
                 || self.objects.iter().any(Companion::is_claim_template),
             arrays: self.array.is_some() || self.is_of_task,
             run_policy: self.run_policy().is_some_and(|policy| policy.needs_support),
+            code: self.code.is_some(),
         }
     }
 }

@@ -194,6 +194,11 @@ pub struct WorkloadSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[n(28, default, critical, level = 7)]
     pub schedule: Option<Box<ScheduleSpec>>,
+    /// The directory that is uploaded and becomes the working directory of all members: its path in a file for
+    /// `tidewater submit`, and its digest (`sha256:…`) in the API.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[n(29, default, critical, level = 7)]
+    pub code: Option<String>,
     /// True if the coordinator derived it for the tasks of a parent. It is neither stored nor sent.
     #[serde(skip)]
     #[n(skip)]

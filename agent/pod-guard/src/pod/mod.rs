@@ -8,8 +8,11 @@
 //! and returns the exit code. A restarted container, or a pod that an operator creates again, needs
 //! a permission too. After an end by the guard, the exit code is [`FENCED`] and the container's
 //! termination message gives the reason.
+//!
+//! Another init container runs it to get the workload's uploaded code (`fetch TO`).
 
 mod agent;
+mod code;
 mod command;
 
 use std::ffi::{OsStr, OsString};
@@ -18,6 +21,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+pub use code::BAD_CODE;
 pub use command::FENCED;
 
 use crate::messages::Key;
@@ -28,6 +32,8 @@ pub const ADDRESS: &str = "TIDEWATER_GUARD_ADDRESS";
 pub const KEY: &str = "TIDEWATER_GUARD_KEY";
 /// The variable with the time for which the attempt continues without a new permission, in ms.
 pub const AFTER_MS: &str = "TIDEWATER_GUARD_AFTER_MS";
+/// The variable with the digest of the uploaded code.
+pub const CODE: &str = "TIDEWATER_CODE";
 /// The prefix of the termination message of a container that the guard ended.
 pub const MESSAGE: &str = "tidewater-pod-guard: ";
 
@@ -36,7 +42,7 @@ const USAGE_ERROR: i32 = 2;
 /// The file from which Kubernetes reads a container's termination message.
 const TERMINATION_LOG: &str = "/dev/termination-log";
 const USAGE: &str =
-    "usage: tidewater-pod-guard install TO | run -- COMMAND ARGUMENT... (written into pods by the agent)";
+    "usage: tidewater-pod-guard install TO | fetch TO | run -- COMMAND ARGUMENT... (written into pods by the agent)";
 
 /// Runs the program with these arguments and returns its exit code. Must be called before any other
 /// thread starts.
@@ -51,6 +57,7 @@ pub fn run_from_args(args: impl Iterator<Item = OsString>) -> i32 {
                 1
             }
         },
+        [verb, to] if verb == "fetch" => code::run(Path::new(to)),
         [verb, dashes, _, ..] if verb == "run" && dashes == "--" => match Settings::from_environment() {
             Ok(settings) => command::run(settings, &args[2..]),
             Err(error) => {
@@ -75,15 +82,18 @@ struct Settings {
 
 impl Settings {
     fn from_environment() -> Result<Self, String> {
-        let read = |name: &str| std::env::var(name).map_err(|_| format!("the variable {name} is not set"));
-        let wrong = |name: &str| format!("the variable {name} is invalid");
         Ok(Self {
-            attempt: read(crate::MARK)?,
-            address: read(ADDRESS)?.parse().map_err(|_| wrong(ADDRESS))?,
-            key: Key::read(&read(KEY)?).ok_or_else(|| wrong(KEY))?,
-            after_ms: read(AFTER_MS)?.parse().map_err(|_| wrong(AFTER_MS))?,
+            attempt: variable(crate::MARK, |text| Some(text.to_owned()))?,
+            address: variable(ADDRESS, |text| text.parse().ok())?,
+            key: variable(KEY, Key::read)?,
+            after_ms: variable(AFTER_MS, |text| text.parse().ok())?,
         })
     }
+}
+
+fn variable<T>(name: &str, parse: impl FnOnce(&str) -> Option<T>) -> Result<T, String> {
+    let text = std::env::var(name).map_err(|_| format!("the variable {name} is not set"))?;
+    parse(&text).ok_or_else(|| format!("the variable {name} is invalid"))
 }
 
 /// Copies this program to a file that everybody may execute. The file appears only once it is

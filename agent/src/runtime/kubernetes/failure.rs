@@ -8,7 +8,8 @@ use protocol::ids::NodeName;
 use protocol::incident::{IncidentKind, NodeIncident};
 
 use super::pods::{
-    GUARD_CONTAINER, containers, is_terminating, main_container, name_of, node_of, phase, true_condition,
+    CODE_CONTAINER, GUARD_CONTAINER, containers, is_terminating, main_container, name_of, node_of, phase,
+    true_condition,
 };
 
 /// The start of the reasons with which a kubelet rejects a pod because the node lacks capacity,
@@ -227,6 +228,11 @@ fn of_exit(pod: &Pod, container: &str, end: &ContainerStateTerminated) -> Attemp
     let said = end.message.as_deref().unwrap_or_default();
     if container == GUARD_CONTAINER {
         return infrastructure(format!("the guard could not be copied into {pod}: {}", said.trim()));
+    }
+    if container == CODE_CONTAINER {
+        let class =
+            if end.exit_code == pod_guard::pod::BAD_CODE { FailureClass::User } else { FailureClass::Infrastructure };
+        return failed(class, format!("{pod} has not got its code: {}", said.trim().trim_start_matches(MESSAGE)));
     }
     let code = end.exit_code;
     if code == FENCED

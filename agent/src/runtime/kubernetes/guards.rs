@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use pod_guard::messages::{Key, LONGEST, UnverifiedRequest};
+use pod_guard::messages::{CodeRequest, Key, LONGEST, UnverifiedRequest};
 use protocol::ids::{AttemptId, MonotonicMs};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -16,11 +16,15 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::code_server::OfferedCode;
 use super::unauthenticated::{Newcomer, Newcomers};
 use crate::clock;
+use crate::runtime::code::AttemptCode;
 
 /// The highest number of connected guards. Each sends a request every five seconds.
 const MAX_CONNECTIONS: usize = 20_000;
+/// The highest number of connected pods that want their code. Others try again.
+const MAX_DOWNLOADS: usize = 1_000;
 /// The highest number of guards that are counted for one attempt. It exceeds the size of a gang,
 /// because pods that an operator replaces have new guards.
 const MAX_COUNTED: usize = 200_000;
@@ -35,17 +39,19 @@ const SEND_TIME: Duration = Duration::from_secs(5);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
 
 /// The lease of all guards of one attempt.
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct GuardLease {
     /// The key with which the guards authenticate.
     key: Option<Key>,
     expires: Option<MonotonicMs>,
     /// Nonces of the guards that have received the lease.
     holders: BTreeSet<String>,
+    /// The code that holders of the key may fetch.
+    code: Option<OfferedCode>,
 }
 
 /// The leases of all attempts.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct GuardLeases {
     by_attempt: Mutex<BTreeMap<AttemptId, GuardLease>>,
 }
@@ -58,6 +64,19 @@ impl GuardLeases {
     /// Sets the key of an attempt's guards.
     pub(super) fn set_key(&self, attempt: AttemptId, key: Key) {
         self.lock().entry(attempt).or_default().key = Some(key);
+    }
+
+    /// Lets an attempt's pods fetch its code.
+    pub(super) fn offer_code(&self, attempt: AttemptId, code: AttemptCode) {
+        self.lock().entry(attempt).or_default().code = Some(OfferedCode::new(code));
+    }
+
+    /// Returns the code that a line asks for. `None` if it is no authentic request for code.
+    fn requested_code(&self, line: &str) -> Option<OfferedCode> {
+        let request = CodeRequest::read(line)?;
+        let leases = self.lock();
+        let lease = leases.get(&request.attempt.parse().ok()?)?;
+        lease.code.clone().filter(|_| lease.key.as_ref().is_some_and(|key| request.is_signed_with(key)))
     }
 
     /// Extends a lease. It never becomes shorter.
@@ -85,7 +104,7 @@ impl GuardLeases {
         let unproved = UnverifiedRequest::read(line)?;
         let attempt: AttemptId = unproved.attempt().parse().ok()?;
         let mut leases = self.lock();
-        let GuardLease { key: Some(key), expires: Some(expires), holders } = leases.get_mut(&attempt)? else {
+        let GuardLease { key: Some(key), expires: Some(expires), holders, .. } = leases.get_mut(&attempt)? else {
             return None;
         };
         let request = unproved.verified_by(key)?;
@@ -101,6 +120,12 @@ impl GuardLeases {
     }
 }
 
+/// The permits for connections. Pods that wait for code must not keep guards from their leases.
+struct Permits {
+    guards: Semaphore,
+    downloads: Semaphore,
+}
+
 /// Accepts connections of guards until cancelled.
 pub(super) async fn serve(
     listener: TcpListener,
@@ -108,7 +133,9 @@ pub(super) async fn serve(
     tasks: TaskTracker,
     stop: CancellationToken,
 ) {
-    let (newcomers, guards) = (Arc::new(Newcomers::default()), Arc::new(Semaphore::new(MAX_CONNECTIONS)));
+    let newcomers = Arc::new(Newcomers::default());
+    let guards =
+        Arc::new(Permits { guards: Semaphore::new(MAX_CONNECTIONS), downloads: Semaphore::new(MAX_DOWNLOADS) });
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -136,32 +163,50 @@ pub(super) async fn serve(
 
 /// Responds to a guard's requests. Closes the connection after one that gets no response: the guard
 /// connects again, perhaps to another replica.
-async fn serve_guard(mut stream: TcpStream, newcomer: Newcomer, leases: &GuardLeases, guards: &Semaphore) {
+async fn serve_guard(
+    mut stream: TcpStream,
+    newcomer: Newcomer,
+    leases: &GuardLeases,
+    Permits { guards, downloads }: &Permits,
+) {
     // Each response is one small packet, and the guard waits for it.
     let _ = stream.set_nodelay(true);
     let mut unread = Vec::with_capacity(LONGEST);
-    let first = async {
-        let response = next_response(&mut stream, &mut unread, leases).await?;
-        stream.write_all(response.as_bytes()).await.ok()
-    };
     // The whole request has to arrive in this time, not only a part of it.
-    let Ok(Some(())) = timeout(FIRST_REQUEST_TIME, first).await else { return };
-    drop(newcomer);
-    let Ok(_permit) = guards.try_acquire() else { return };
-    while let Ok(Some(response)) = timeout(IDLE_TIME, next_response(&mut stream, &mut unread, leases)).await {
+    let Ok(Some(mut line)) = timeout(FIRST_REQUEST_TIME, next_line(&mut stream, &mut unread)).await else { return };
+    if let Some(code) = leases.requested_code(&line) {
+        drop(newcomer);
+        if let Ok(_permit) = downloads.try_acquire()
+            && let Err(error) = Box::pin(code.send(&mut stream)).await
+        {
+            tracing::warn!(%error, "a pod has not got its code");
+        }
+        return;
+    }
+    let mut newcomer = Some(newcomer);
+    let mut permit = None;
+    while let Some(response) = leases.respond(&line, clock::monotonic()) {
         match timeout(SEND_TIME, stream.write_all(response.as_bytes())).await {
             Ok(Ok(())) => {}
             _ => return,
         }
+        if newcomer.take().is_some() {
+            permit = guards.try_acquire().ok();
+        }
+        if permit.is_none() {
+            return;
+        }
+        let Ok(Some(next)) = timeout(IDLE_TIME, next_line(&mut stream, &mut unread)).await else { return };
+        line = next;
     }
 }
 
-/// Reads a request, and returns the response. `None` if it gets none, or the connection has ended.
-async fn next_response(stream: &mut TcpStream, unread: &mut Vec<u8>, leases: &GuardLeases) -> Option<String> {
+/// Reads a request. `None` if it is too long, or the connection has ended.
+async fn next_line(stream: &mut TcpStream, unread: &mut Vec<u8>) -> Option<String> {
     loop {
         if let Some(end) = unread.iter().position(|byte| *byte == b'\n') {
             let line: Vec<u8> = unread.drain(..=end).collect();
-            return leases.respond(&String::from_utf8_lossy(&line), clock::monotonic());
+            return String::from_utf8(line).ok();
         }
         if unread.len() > LONGEST || !matches!(stream.read_buf(unread).await, Ok(1..)) {
             return None;

@@ -27,6 +27,7 @@
 mod api_client;
 mod assignment;
 mod attempt;
+mod code_server;
 mod defined;
 mod departed;
 mod failure;
@@ -85,6 +86,7 @@ pub use logs::{KubernetesLog, LogError};
 pub use records::encoding::describe;
 pub use settings::{GuardSettings, KubernetesSettings, Pin, PullPolicy};
 
+use super::code::CodeCache;
 use super::page::{Page, PageError, gone};
 use super::tokens::TokenSource;
 use super::{Devices, FrameworkCheck, Runtime, RuntimeError, RuntimeEvent};
@@ -132,6 +134,7 @@ impl KubernetesRuntime {
             attempts: Mutex::default(),
             launching: watch::Sender::new(0),
             tokens: OnceLock::new(),
+            code: OnceLock::new(),
             served_kinds: Mutex::default(),
             watched_kinds: watch::Sender::default(),
             end: end.clone(),
@@ -151,6 +154,11 @@ impl KubernetesRuntime {
     /// Sets the source of attempts' tokens. Call it once, before the first launch.
     pub fn set_token_source(&self, source: TokenSource) {
         let _ = self.shared.tokens.set(source);
+    }
+
+    /// Sets the cache of uploaded code. Call it once, before the first launch.
+    pub fn set_code_cache(&self, cache: CodeCache) {
+        let _ = self.shared.code.set(cache);
     }
 
     /// Reads an attempt's log: that of its program, or that of one worker. Workers are numbered

@@ -7,8 +7,8 @@ use protocol::incident::IncidentKind;
 
 use super::failure;
 use super::pods::{
-    GUARD_CONTAINER, conditions, containers, gates, has_started, is_terminating, is_up, main_exit, name_of, node_of,
-    phase, was_gated,
+    CODE_CONTAINER, GUARD_CONTAINER, conditions, containers, gates, has_started, is_terminating, is_up, main_exit,
+    name_of, node_of, phase, was_gated,
 };
 use crate::kube::NodeHealth;
 
@@ -162,7 +162,7 @@ fn for_error(pod: &Pod, node: &str) -> Option<PodWait> {
     } else if message.contains("no space left on device") {
         // Another node may have room. The image may also be too large for any, so this is no defect of the node.
         Blame::Node(node.to_owned(), IncidentKind::Disruption)
-    } else if container == GUARD_CONTAINER {
+    } else if [GUARD_CONTAINER, CODE_CONTAINER].contains(&container) {
         // The guard's image comes from the agent's settings, not from the workload.
         Blame::Class(FailureClass::Infrastructure)
     } else {

@@ -7,6 +7,8 @@ use super::labels::{CAPACITY_GATE, GROUP, PINNED_NODE};
 
 /// The init container that copies the guard into a pod.
 pub(super) const GUARD_CONTAINER: &str = "tidewater-guard";
+/// The init container that fetches uploaded code.
+pub(super) const CODE_CONTAINER: &str = "tidewater-code";
 /// The annotation that names a pod's main container.
 pub(super) const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
 

@@ -25,6 +25,7 @@ use super::settings::KubernetesSettings;
 use super::shared_services::SharedServices;
 use crate::cluster::{Assignment, JobUpdate};
 use crate::runtime::RuntimeEvent;
+use crate::runtime::code::CodeCache;
 use crate::runtime::tokens::TokenSource;
 
 /// State of one runtime.
@@ -47,6 +48,8 @@ pub(super) struct Shared {
     pub launching: watch::Sender<usize>,
     /// Where attempts get their tokens. Set before the first launch.
     pub tokens: OnceLock<TokenSource>,
+    /// The cache of uploaded code. Set before the first launch.
+    pub code: OnceLock<CodeCache>,
     /// The kinds that the cluster was last found to serve.
     pub served_kinds: Mutex<BTreeSet<KindName>>,
     /// The kinds that are watched since an attempt has needed them.

@@ -15,7 +15,7 @@ use tracing::Instrument;
 use super::link::Link;
 use super::settle::SettleError;
 use super::tokens::TokenFiles;
-use super::{AttemptOrder, Handle, Inner, RuntimeError, blocking, final_state, prepare, settle, unreadable};
+use super::{AttemptOrder, Handle, Inner, RuntimeError, blocking, code, final_state, prepare, settle, unreadable};
 use crate::clock;
 use crate::guard::durable;
 use crate::guard::record::{Ending, GuardRecord, Stop};
@@ -34,16 +34,24 @@ const FIRST_STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) async fn run(inner: Arc<Inner>, record: GuardRecord, handle: Handle, order: AttemptOrder) {
     let attempt = order.launch.attempt;
     let mut stop = handle.stop.subscribe();
-    let ending = tokio::select! {
+    let start = async {
+        let failed = |class, message| Ending::Failed { class, message, exit_code: None };
+        let unpacked = Box::pin(code::unpack(&inner, &record, &handle, &order.launch)).await;
+        unpacked.map_err(|error| failed(error.class(), error.to_string()))?;
+        start_guard(&inner, &record, &handle, &order)
+            .await
+            .map_err(|message| failed(FailureClass::Infrastructure, message))
+    };
+    let started = tokio::select! {
         // An existing stop order has priority over a quick preparation.
         biased;
-        stop = wait_for_stop(&mut stop) => stop.why.ending(),
-        started = start_guard(&inner, &record, &handle, &order) => match started {
-            Ok((child, tokens)) => return follow(inner, attempt, record, handle, Some(child), tokens).await,
-            Err(message) => Ending::Failed { class: FailureClass::Infrastructure, message, exit_code: None },
-        },
+        stop = wait_for_stop(&mut stop) => Err(stop.why.ending()),
+        started = start => started,
     };
-    settle_until_gone(&inner, attempt, &record, &handle, Some(ending)).await;
+    match started {
+        Ok((child, tokens)) => follow(inner, attempt, record, handle, Some(child), tokens).await,
+        Err(ending) => settle_until_gone(&inner, attempt, &record, &handle, Some(ending)).await,
+    }
 }
 
 /// Prepares the attempt up to the start of its guard, including its tokens. The error is shown to

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use code_archive::DIRECTORY_VARIABLE;
 use protocol::control::LaunchOrder;
 use protocol::workload::GRACE_VARIABLE;
 
@@ -79,6 +80,13 @@ impl BaseEnvironment {
             own: own
                 .into_iter()
                 .chain(task::variables(order))
+                .chain(
+                    order
+                        .spec
+                        .code
+                        .as_ref()
+                        .map(|_| (DIRECTORY_VARIABLE, super::code::directory(record).display().to_string())),
+                )
                 .map(|(name, value)| (name.to_owned(), value))
                 .chain(TokenFiles::of(record).variables(order))
                 .collect(),

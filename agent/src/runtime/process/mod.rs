@@ -8,6 +8,7 @@
 
 mod attempt;
 mod batch;
+mod code;
 mod environment;
 mod frameworks;
 mod link;
@@ -45,6 +46,7 @@ pub use python::{Progress, ProvisionError};
 use tracing::Instrument;
 pub use users::JobUsers;
 
+use super::code::CodeCache;
 use super::page::{Page, PageError, gone};
 use super::tokens::TokenSource;
 use super::{Devices, FrameworkCheck, Runtime, RuntimeError, RuntimeEvent};
@@ -144,6 +146,7 @@ struct Inner {
     live: Mutex<BTreeMap<AttemptId, Handle>>,
     /// The source of workload tokens.
     tokens: OnceLock<TokenSource>,
+    code: OnceLock<CodeCache>,
 }
 
 /// An attempt in memory: its latest state, and channels to its task.
@@ -223,7 +226,7 @@ impl ProcessRuntime {
         if let Ok(absolute) = std::path::absolute(&config.data_dir) {
             config.data_dir = absolute;
         }
-        let inner = Inner { config, events, live: Mutex::default(), tokens: OnceLock::new() };
+        let inner = Inner { config, events, live: Mutex::default(), tokens: OnceLock::new(), code: OnceLock::new() };
         let place = inner.attempts_dir();
         let create = || {
             private_dir(&place)?;
@@ -245,6 +248,11 @@ impl ProcessRuntime {
     /// Sets the source of workload tokens. Must be called once, before any attempt starts.
     pub fn set_token_source(&self, source: TokenSource) {
         let _ = self.inner.tokens.set(source);
+    }
+
+    /// Sets the cache of uploaded code. Must be called once, before any attempt starts.
+    pub fn set_code_cache(&self, cache: CodeCache) {
+        let _ = self.inner.code.set(cache);
     }
 
     /// Installs the dependencies of a framework before its first attempt. Returns quickly if they

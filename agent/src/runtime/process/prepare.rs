@@ -62,7 +62,9 @@ pub(super) async fn plan(
             "{cluster} runs workloads as processes, so it can't apply {feature}; submit it to {others}"
         ));
     }
-    let working_dir = order.launch.spec.working_dir.as_ref().map_or_else(|| record.path("work"), PathBuf::from);
+    let code = order.launch.spec.code.as_ref().map(|_| super::code::directory(record));
+    let written = order.launch.spec.working_dir.as_ref().map(PathBuf::from);
+    let working_dir = code.clone().or(written).unwrap_or_else(|| record.path("work"));
     let layout = Layout {
         order,
         record,
@@ -83,6 +85,7 @@ pub(super) async fn plan(
             spark::plan(&layout, &python)
         }
     }?;
+    plan.scratch.extend(code);
     if inner.config.users == JobUsers::Own {
         let user = users::new_user();
         plan.user = Some(user);

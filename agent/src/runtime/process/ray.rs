@@ -93,7 +93,9 @@ impl Cluster {
             name: member.name(),
             argv,
             env,
-            cwd: record.path("work"),
+            cwd: Some(super::code::directory(record))
+                .filter(|code| code.is_dir())
+                .unwrap_or_else(|| record.path("work")),
             log: record.path("logs").join(format!("{}.log", member.name())),
             role: Role::Extra,
         })

@@ -39,7 +39,7 @@ pub fn settle(record: &GuardRecord, attempt: &str, ending: Option<Ending>) -> Re
     // Read first, so that nothing is ended if the record is unreadable.
     let (plan, stop) = (record.plan()?, record.stop()?);
     record.revoke()?;
-    let scratch = plan.map(|plan| plan.scratch).unwrap_or_default();
+    let scratch = plan.map_or_else(|| vec![super::code::directory(record)], |plan| plan.scratch);
     let ended = sweep::end_leftovers(attempt, &scratch, KILL_TIMEOUT)?;
     let ending = match (decided, ending, stop) {
         (Some(outcome), ..) => outcome.ending,

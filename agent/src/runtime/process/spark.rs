@@ -33,6 +33,7 @@ const DRIVER_OPTIONS: &str = "spark.driver.extraJavaOptions";
 /// Whether users of Spark's UI may kill jobs and stages. The UI has no authentication and everyone
 /// on this machine can open it, so this is disabled unless the specification enables it.
 const KILL_ENABLED: &str = "spark.ui.killEnabled";
+const EXECUTOR_PATH: &str = "spark.executorEnv.PYTHONPATH";
 
 /// The file in the attempt's folder with the port of the application's UI.
 const APPLICATION: &str = "spark.json";
@@ -120,6 +121,10 @@ pub(super) fn plan(layout: &Layout<'_>, installed: &Installed) -> Result<Plan, S
     }
     if !spec.conf.contains_key(KILL_ENABLED) {
         argv.extend(["--conf".to_owned(), format!("{KILL_ENABLED}=false")]);
+    }
+    // Spark chooses the working directories of its executors, so they find modules by this path.
+    if layout.order.launch.spec.code.is_some() && !spec.conf.contains_key(EXECUTOR_PATH) {
+        argv.extend(["--conf".to_owned(), format!("{EXECUTOR_PATH}={}", shown(&layout.working_dir))]);
     }
     // The runtime sets the addresses and resources; everything else is up to the user.
     let users = spec.conf.iter().filter(|(name, _)| set.iter().all(|(own, _)| own != name));

@@ -2,6 +2,7 @@
 //! Each gets a uid, so that a request without a response can be repeated without submitting the
 //! workload twice.
 
+pub(super) mod code;
 mod overrides;
 mod send;
 
@@ -105,6 +106,7 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
             service.name
         ));
     }
+    code::upload(Some(&client), &mut workloads, out).await?;
     let since = if waits { wait::version_before(&client, &workloads).await? } else { None };
     let mut accepted = send::all(&client, &mut workloads, on_rejection, out).await?;
     if waits {

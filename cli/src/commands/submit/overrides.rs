@@ -9,6 +9,9 @@ use crate::exit::Failure;
 /// Options that set fields of every submitted workload.
 #[derive(Debug, clap::Args)]
 pub struct Overrides {
+    /// Upload this directory, and make it the working directory of every member; .gitignore is respected
+    #[arg(long, value_name = "DIR", conflicts_with = "working_dir")]
+    code: Option<String>,
     /// Run a task for each index, such as 0-99, 1,3,7 or 0-90:10; with %50 at the end, at most 50 at once
     #[arg(long, value_name = "INDEXES")]
     array: Option<ArraySpec>,
@@ -36,6 +39,10 @@ impl Overrides {
     /// Sets the fields of a valid workload, and fails if that makes it invalid.
     pub fn apply(&self, workload: &mut WorkloadObject) -> Result<(), Failure> {
         let spec = &mut workload.spec;
+        if let Some(code) = &self.code {
+            spec.code = Some(code.clone());
+            spec.working_dir = None;
+        }
         spec.array = self.array.clone().map(Box::new).or(spec.array.take());
         spec.time_limit = self.time_limit.or(spec.time_limit);
         spec.hold |= self.hold;

@@ -13,6 +13,7 @@ use crate::Api;
 use crate::errors::ApiError;
 use crate::params::Params;
 use coordinator::backup::{BackupSource, SourceError};
+use coordinator::code::{CodeError, Location};
 
 /// The number of chunks that are prepared ahead of the client.
 const AHEAD: usize = 2;
@@ -28,11 +29,22 @@ pub async fn get(api: Api, Query(params): Query<Params>) -> Result<Response, Api
     let source = source.await?.ok_or_else(|| ApiError::Conflict("this replica has no data: ask another".into()))?;
     let source = source.map_err(|cause| ApiError::Unavailable(cause.to_string()))?;
     let (pieces, file) = mpsc::channel::<io::Result<Vec<u8>>>(AHEAD);
-    crate::http::offload::spawn(move || match source.write(|piece| pieces.blocking_send(Ok(piece)).is_ok()) {
-        Ok(()) | Err(SourceError::Gone) => {}
-        Err(cause) => {
-            tracing::error!(%cause, "a backup broke off");
-            let _ = pieces.blocking_send(Err(io::Error::other(cause)));
+    let code = api.settings().code.clone().filter(|code| !code.is_shared());
+    let runtime = tokio::runtime::Handle::current();
+    let load = move |location: &Location| match code.as_ref().map(|code| runtime.block_on(code.get(location))) {
+        Some(Err(CodeError::Gone)) => {
+            tracing::error!(path = location.path(), "a backup lacks a part of uploaded code, which no replica has");
+            Ok(None)
+        }
+        found => found.transpose(),
+    };
+    crate::http::offload::spawn(move || {
+        match source.write_with_code(load, |piece| pieces.blocking_send(Ok(piece)).is_ok()) {
+            Ok(()) | Err(SourceError::Gone) => {}
+            Err(cause) => {
+                tracing::error!(%cause, "a backup broke off");
+                let _ = pieces.blocking_send(Err(io::Error::other(cause)));
+            }
         }
     });
     let file = stream::unfold(file, async |mut file| Some((file.recv().await?, file)));

@@ -103,8 +103,10 @@ impl<'a> Entry<'a> {
 impl Drop for Entry<'_> {
     fn drop(&mut self) {
         // A backup changes nothing, but has everybody's workloads. Simulations and reviews are reads with a body.
+        // An upload is recorded by its index.
         let is_recorded = |route: &Route| {
-            route.kind == "backups" || (!route.method.is_safe() && !["simulate", "review"].contains(&route.verb))
+            let is_trivial = ["simulate", "review"].contains(&route.verb) || route.kind == "chunks";
+            route.kind == "backups" || (!route.method.is_safe() && !is_trivial)
         };
         if self.is_omitted || !(is_refusal(self.event.code) || self.route.is_some_and(is_recorded)) {
             return;

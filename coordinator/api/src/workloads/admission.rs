@@ -81,6 +81,7 @@ impl Admission {
         }
         faults.extend(spec.schedule_problems(&key.name));
         faults.extend(spec.kind_problems(key.name.as_str()));
+        faults.extend(super::code::problem(spec));
         faults.extend(issuer::token_problem(&self.api, spec));
         faults.extend(workload.metadata.of_client().iter().flat_map(ClientMetadata::problems));
         faults.extend(namespace_problem(&key.namespace));

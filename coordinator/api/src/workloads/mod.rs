@@ -3,6 +3,7 @@
 pub(crate) mod admission;
 pub mod archive;
 pub(crate) mod bulk;
+pub(crate) mod code;
 pub(crate) mod controls;
 pub mod dashboard;
 pub mod explain;
@@ -306,6 +307,10 @@ pub async fn submit<T: Send + 'static>(
     if dry_run.is_on() {
         api.note_dry_run();
         return Box::pin(DryRun::apply(api, api.as_user(command.clone()), look)).await.map_err(|e| e.about(command));
+    }
+    let with_code = code::submitted_by(command);
+    if !with_code.is_empty() {
+        Box::pin(code::confirm(api, with_code)).await?;
     }
     let limit = api.settings().timeout;
     let deadline = Instant::now() + limit;

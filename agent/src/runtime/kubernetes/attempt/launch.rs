@@ -20,6 +20,7 @@ use super::context::AttemptContext;
 use super::serving::services;
 use super::{devices, isolation, layout, name, namespace, nodes, objects, priority, spark};
 use crate::kube::Backoff;
+use crate::runtime::code::{AttemptCode, CodeError};
 use crate::runtime::tokens::AttemptTokens;
 
 /// Creates the record and then all objects of an attempt. The error is the state with which the
@@ -49,6 +50,10 @@ pub(super) async fn launch(
     context.accept_guards(&launch_context);
     // The coordinators now know that the attempt has a record, and do not order it again.
     context.report(AttemptState::Accepted).await;
+    if let Some(code) = offer_code(context, order)? {
+        // Here a failure has a clear cause, and no pod is created in vain.
+        Box::pin(code.fetch(|why| context.report_waiting(why))).await.map_err(without_code)?;
+    }
     priority::report(context, &rules.priority_classes).await;
     if namespace.is_none() {
         namespace::create(context, &manifests.namespace, rules.security).await?;
@@ -76,6 +81,16 @@ pub(super) async fn launch(
     }
     manifests.uid = objects::create(context, &manifests, tokens).await?.filter(|_| needs_uid(order, &launch_context));
     Ok(manifests)
+}
+
+/// Lets the attempt's pods fetch its code, if it has any.
+fn offer_code(context: &AttemptContext, order: &LaunchOrder) -> Result<Option<AttemptCode>, AttemptState> {
+    let code = AttemptCode::of(order, context.shared.code.get()).map_err(without_code)?;
+    Ok(code.inspect(|code| context.shared.guard_leases.offer_code(context.attempt, code.clone())))
+}
+
+fn without_code(error: CodeError) -> AttemptState {
+    failed(error.class(), error.to_string())
 }
 
 /// Finds out how pods get to an order's nodes and devices.
@@ -136,6 +151,7 @@ pub(super) async fn take_over(
     launch_context: &LaunchContext,
 ) -> Result<Manifests, AttemptState> {
     context.accept_guards(launch_context);
+    offer_code(context, order)?;
     let mut manifests = layout::lay_out_again(context, order, launch_context)?;
     manifests.uid = objects::check_all_exist(context, &manifests).await?.filter(|_| needs_uid(order, launch_context));
     Ok(manifests)

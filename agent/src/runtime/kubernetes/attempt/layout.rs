@@ -72,8 +72,8 @@ async fn resolve(context: &AttemptContext, address: &Address) -> Result<SocketAd
     }
 }
 
-/// Creates a key for the attempt's guards, if the workload fails over.
+/// Creates a key for the attempt's guards, if the workload fails over or has code.
 pub(super) fn new_guard_key(order: &LaunchOrder) -> Result<Option<String>, AttemptState> {
-    let key = order.spec.fence().map(|_| Key::new_text()).transpose();
+    let key = (order.spec.fence().is_some() || order.spec.code.is_some()).then(Key::new_text).transpose();
     key.map_err(|cause| infrastructure(format!("no key for its guards could be generated: {cause}")))
 }

@@ -9,11 +9,11 @@ use serde_json::{Value, json};
 
 use super::super::pods::GUARD_CONTAINER;
 use super::error::ManifestError;
-use super::fields::{Access, Volume, amounts, literal, push, variable};
+use super::fields::{Access, Volume, amounts, literal, merge, push, variable};
 use super::layout::{Guard, Layout};
 
 /// The guard's path in its image.
-const IMAGE_PATH: &str = "/usr/bin/tidewater-pod-guard";
+pub(super) const IMAGE_PATH: &str = "/usr/bin/tidewater-pod-guard";
 /// The mount path of the guard's volume in all containers.
 const FOLDER: &str = "/tidewater";
 /// The guard's path in all containers.
@@ -70,13 +70,18 @@ impl Layout<'_> {
             }
         }
         push(&mut template["spec"]["volumes"], [volume.volume()]);
-        // The init container ends before the others start, so it does not add to the pod's
-        // resources.
+        let command = [IMAGE_PATH, "install", GUARD];
+        let own = json!({"name": VOLUME, "command": command, "volumeMounts": [{"name": VOLUME, "mountPath": FOLDER}]});
+        self.run_guard_first(template, placement, image, own);
+        Ok(())
+    }
+
+    /// Adds an init container of the guard's image before all others. `own` has the fields that depend on its purpose.
+    pub(super) fn run_guard_first(&self, template: &mut Value, placement: &GroupPlacement, image: &str, own: Value) {
+        // It ends before the others start, so it does not add to the pod's resources.
         let resources = amounts(&placement.each);
         let mut init = json!({
-            "name": VOLUME,
             "image": image,
-            "command": [IMAGE_PATH, "install", GUARD],
             "resources": {"requests": resources, "limits": resources},
             "securityContext": {
                 "allowPrivilegeEscalation": false,
@@ -85,12 +90,11 @@ impl Layout<'_> {
                 "readOnlyRootFilesystem": true,
                 "capabilities": {"drop": ["ALL"]},
             },
-            "volumeMounts": [{"name": VOLUME, "mountPath": FOLDER}],
         });
+        merge(&mut init, own);
         self.set_pull_policy(&mut init);
         let others = template["spec"]["initContainers"].take();
         push(&mut template["spec"]["initContainers"], [init]);
         push(&mut template["spec"]["initContainers"], others.as_array().cloned().unwrap_or_default());
-        Ok(())
     }
 }

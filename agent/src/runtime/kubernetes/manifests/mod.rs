@@ -4,6 +4,7 @@
 mod batch;
 mod binding;
 mod claims;
+mod code;
 mod error;
 mod fields;
 mod grace;

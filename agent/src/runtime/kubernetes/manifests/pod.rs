@@ -177,6 +177,7 @@ impl Layout<'_> {
         self.set_scheduler(&mut template);
         self.set_grace_period(&mut template, placement);
         self.add_guards(&mut template, placement, container.default_command)?;
+        self.add_code(&mut template, placement)?;
         self.mount_secrets(&mut template);
         self.mount_tokens(&mut template);
         Ok(template)

@@ -74,7 +74,7 @@ pub(super) fn objects(layout: &Layout<'_>) -> Result<FrameworkObjects, ManifestE
     });
     let mut metadata = layout.metadata(&job, layout.labels());
     metadata["annotations"] = json!({"ray.io/disable-provisioned-head-restart": "true"});
-    if layout.guard.is_some() {
+    if order.spec.fence().is_some() {
         metadata["annotations"]["ray.io/overwrite-container-cmd"] = json!("true");
     }
     let mut cluster = json!({

@@ -47,7 +47,8 @@ impl Layout<'_> {
         self.mount_secrets(template);
         self.mount_tokens(template);
         self.set_grace_period(template, placement);
-        self.add_guards(template, placement, default)
+        self.add_guards(template, placement, default)?;
+        self.add_code(template, placement)
     }
 
     /// Leaves restarts to the coordinator, except those that a Job's policy counts.

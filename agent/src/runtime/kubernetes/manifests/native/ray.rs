@@ -17,7 +17,7 @@ pub(super) fn objects(layout: &Layout<'_>, mut object: Value) -> Result<Framewor
     let job = layout.object_name();
     object["metadata"] = layout.native_metadata(&object, &job, layout.labels());
     let mut annotations = json!({"ray.io/disable-provisioned-head-restart": "true"});
-    if layout.guard.is_some() {
+    if order.spec.fence().is_some() {
         annotations["ray.io/overwrite-container-cmd"] = json!("true");
     }
     merge(&mut object["metadata"]["annotations"], annotations);

@@ -43,6 +43,15 @@ impl Application<'_> {
         format!("{}-driver", self.name)
     }
 
+    /// Returns the application's file. A relative path is one in the uploaded code.
+    pub(super) fn main(&self) -> String {
+        let main = &self.spec.main;
+        match self.layout.order.spec.code.is_some() && !main.starts_with('/') && !main.contains(':') {
+            true => format!("local://{}/{main}", super::super::code::DIRECTORY),
+            false => main.clone(),
+        }
+    }
+
     /// Returns the template of the driver's pod. `env` are variables beyond those of every member.
     pub(super) fn driver_template(&self, env: Vec<Value>) -> Result<Value, ManifestError> {
         let mut container = Container::of_image(DRIVER_CONTAINER, self.image, "driver", &SPARK_COMMAND);

@@ -79,7 +79,7 @@ fn driver_pod(application: &Application<'_>) -> Result<Value, ManifestError> {
     if let Some(class) = class {
         arguments.extend([json!("--class"), json!(class)]);
     }
-    arguments.push(json!(literal(&spec.main)));
+    arguments.push(json!(literal(&application.main())));
     arguments.extend(application.arguments());
     let source = json!({"configMap": {"name": application.name}});
     Volume { name: "spark-conf", source, path: FOLDER, access: Access::Read }.mount(&mut pod);
@@ -153,7 +153,7 @@ fn properties(application: &Application<'_>, service: &str) -> String {
     if language == Language::Java {
         // Executors load the application's classes from the driver.
         let others = spec.conf.get("spark.jars").filter(|jars| !jars.is_empty());
-        let jars = others.map(String::as_str).into_iter().chain([spec.main.as_str()]).collect::<Vec<_>>();
+        let jars = others.cloned().into_iter().chain([application.main()]).collect::<Vec<_>>();
         own.push(("spark.jars", jars.join(",")));
     }
     let mut all = spec.conf.clone();

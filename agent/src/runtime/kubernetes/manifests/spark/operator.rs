@@ -31,7 +31,7 @@ pub(super) fn application(application: &Application<'_>, driver: Value, executor
             "mode": "cluster",
             "sparkVersion": SPARK_VERSION,
             "image": image,
-            "mainApplicationFile": spec.main,
+            "mainApplicationFile": application.main(),
             "sparkConf": spec.conf,
             "restartPolicy": {"type": "Never"},
             "driver": driver_spec,

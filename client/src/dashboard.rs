@@ -2,7 +2,7 @@
 
 use protocol::api::dashboard::{ATTEMPT, FRAMEWORK, PROTOCOL, TOKEN};
 use protocol::ids::WorkloadKey;
-use reqwest::{Response, Upgraded};
+use reqwest::{Method, Response, Upgraded};
 
 use crate::{Client, ClientError};
 
@@ -22,7 +22,7 @@ impl Client {
     /// Connects to the dashboard of a workload's running attempt.
     pub async fn dashboard(&self, key: &WorkloadKey) -> Result<DashboardConnection, ClientError> {
         let path = ["dashboard", key.namespace.as_str(), key.name.as_str()];
-        let response = self.upgrade(&path, PROTOCOL).await?;
+        let response = self.upgrade(Method::POST, &path, &[], &[("upgrade", PROTOCOL)], true).await?;
         let server = response.url().to_string();
         let invalid = |problem: String| ClientError::InvalidResponse { server: server.clone(), problem };
         let attempt = header(&response, ATTEMPT).and_then(|number| number.parse().ok());

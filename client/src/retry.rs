@@ -27,6 +27,11 @@ fn url(server: &Url, path: &[&str]) -> Url {
     url
 }
 
+/// Returns true if the server has not begun to handle a request.
+fn is_declined(error: &ClientError) -> bool {
+    matches!(error, ClientError::Refused { status, .. } if matches!(status.code, 429 | 503))
+}
+
 /// A complete response.
 #[derive(Debug)]
 pub(crate) struct ApiResponse {
@@ -144,17 +149,25 @@ impl Client {
         .await
     }
 
-    /// Upgrades the connection of a request to a stream of bytes, and returns the response that
-    /// confirms it.
-    pub(crate) async fn upgrade(&self, path: &[&str], protocol: &str) -> Result<Response, ClientError> {
+    /// Upgrades the connection of a request, and returns the response that confirms it. A request
+    /// that is not `repeatable` is only sent again if it certainly had no effect.
+    pub(crate) async fn upgrade(
+        &self,
+        method: Method,
+        path: &[&str],
+        query: &[(&str, String)],
+        headers: &[(&'static str, &str)],
+        is_repeatable: bool,
+    ) -> Result<Response, ClientError> {
+        let method = &method;
         self.until_answered(move |server, retried| async move {
             let server = &server;
-            let request = self
-                .begin(Method::POST, server, path)
-                .await?
-                .header("connection", "upgrade")
-                .header("upgrade", protocol);
-            head(server, request, retried, |code| code == StatusCode::SWITCHING_PROTOCOLS).await
+            let request = self.begin(method.clone(), server, path).await?.query(query).header("connection", "upgrade");
+            let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+            match head(server, request, retried, |code| code == StatusCode::SWITCHING_PROTOCOLS).await? {
+                TryOutcome::Failed { error, arrived: true, .. } if !is_repeatable && !is_declined(&error) => Err(error),
+                outcome => Ok(outcome),
+            }
         })
         .await
     }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use engine::Level;
 use engine::commands::{Applied, ChangedKeys, Command, Outcome, Refusal};
 use engine::state::Workload;
+use protocol::control::PageRequest;
 use protocol::identity::Identity;
 use protocol::ids::{AttemptId, ClusterName, LogIndex, ReplicaId, Term, Uid, UnixMs, WorkloadKey};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -230,33 +231,37 @@ pub enum Request {
         /// The receiver of the log. Reading ends when it is dropped.
         chunks: mpsc::Sender<Result<Vec<u8>, String>>,
     },
-    /// Connect to the web page of an attempt.
+    /// Open a tunnel into an attempt.
     Page {
         /// The cluster of the attempt.
         cluster: ClusterName,
-        /// The attempt.
-        attempt: AttemptId,
+        /// The attempt, and the far end.
+        request: PageRequest,
         /// The receiver of the connection. The request is cancelled when it is dropped.
         answer: oneshot::Sender<Result<PageConnection, PageError>>,
     },
 }
 
-/// The reason why a page can't be reached.
+/// The reason why a tunnel can't be opened.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PageError {
-    /// The attempt's agent is not connected to this replica, or does not respond. Another replica
-    /// may reach it.
+    /// The attempt's agent is not connected to this replica. Another replica may reach it.
     #[error("{0}")]
     NoAgent(String),
+    /// The agent may have got the request, but has not responded.
+    #[error("{0}")]
+    Unanswered(String),
     /// The agent refused, for this reason.
     #[error("{0}")]
     Refused(String),
 }
 
-/// A connection to the web page of an attempt.
+/// A tunnel into an attempt.
 pub struct PageConnection {
     /// The token that the page requires from visitors, if it does. Each attempt has its own.
     pub token: Option<String>,
+    /// The subprotocol of a stream.
+    pub protocol: Option<String>,
     /// The connection's bytes.
     pub bytes: Box<dyn Bytes>,
 }
@@ -375,9 +380,14 @@ impl Handle {
 
     /// Connects to the web page of an attempt.
     pub async fn page(&self, cluster: ClusterName, attempt: AttemptId) -> Result<PageConnection, PageError> {
-        let gone = || PageError::NoAgent("this coordinator is shutting down".to_owned());
+        self.tunnel(cluster, PageRequest { attempt, target: None }).await
+    }
+
+    /// Opens a tunnel into an attempt.
+    pub async fn tunnel(&self, cluster: ClusterName, request: PageRequest) -> Result<PageConnection, PageError> {
+        let gone = || "this coordinator is shutting down".to_owned();
         let (answer, answered) = oneshot::channel();
-        self.requests.send(Request::Page { cluster, attempt, answer }).map_err(|_| gone())?;
-        answered.await.map_err(|_| gone())?
+        self.requests.send(Request::Page { cluster, request, answer }).map_err(|_| PageError::NoAgent(gone()))?;
+        answered.await.map_err(|_| PageError::Unanswered(gone()))?
     }
 }

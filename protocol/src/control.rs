@@ -498,7 +498,7 @@ pub const NO_WORKER_LOG: u32 = 5;
 pub enum Opening {
     /// A request for an attempt's log.
     Log(LogRequest),
-    /// A request for the web page that an attempt serves.
+    /// A request for a tunnel into an attempt.
     Page(PageRequest),
 }
 
@@ -518,8 +518,8 @@ pub struct LogRequest {
     pub worker: Option<u32>,
 }
 
-/// A request for one connection to the page that an attempt serves, such as Ray's dashboard or
-/// Spark's UI. The response is a [`PageAnswer`]. After `Opened`, the bytes of the connection follow
+/// A request for a tunnel into an attempt: by default, one connection to the page that it serves,
+/// such as Ray's dashboard or Spark's UI. The response is a [`PageAnswer`]. After `Opened`, the bytes of the connection follow
 /// in both directions. The end of either direction is passed on as such, and a broken connection as
 /// a reset.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
@@ -527,6 +527,10 @@ pub struct LogRequest {
 pub struct PageRequest {
     /// The attempt.
     pub attempt: AttemptId,
+    /// Another far end than the page.
+    #[n(1, default, critical)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub target: Option<crate::tunnel::Target>,
 }
 
 /// The response to a [`PageRequest`].
@@ -538,6 +542,10 @@ pub enum PageAnswer {
         /// The secret that the page requires from a visitor, if it does. It is valid for this
         /// attempt only.
         token: Option<String>,
+        /// The subprotocol that the far end of a stream has chosen.
+        #[n(1, default)]
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        protocol: Option<String>,
     },
     /// There is no connection, and the stream ends.
     Refused {

@@ -37,4 +37,5 @@ mod schema;
 pub mod sku;
 pub mod text;
 pub mod token;
+pub mod tunnel;
 pub mod workload;

@@ -164,6 +164,25 @@ pub fn tie_to_guard(command: &mut Command) {
     }
 }
 
+/// Makes a child the leader of a new session. With `has_terminal`, its standard input becomes the
+/// controlling terminal.
+pub fn lead_session(command: &mut Command, has_terminal: bool) {
+    // SAFETY: the hook calls only async-signal-safe functions and allocates nothing.
+    unsafe {
+        command.pre_exec(move || {
+            check(libc::setsid())?;
+            if has_terminal {
+                check(libc::ioctl(libc::STDIN_FILENO, libc::TIOCSCTTY, 0))?;
+            }
+            // An agent that a script has started in the background ignores these, and so would the child.
+            for signal in [libc::SIGHUP, libc::SIGINT, libc::SIGQUIT] {
+                libc::signal(signal, libc::SIG_DFL);
+            }
+            Ok(())
+        });
+    }
+}
+
 /// Shows this process and its later children another file in the place of an existing one. No other
 /// process notices. It requires the right to mount.
 pub fn replace_file(existing: &Path, by: &Path) -> io::Result<()> {

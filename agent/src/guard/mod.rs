@@ -9,6 +9,7 @@
 //! was revoked, stopped or started before, and durably records the start before it runs the first
 //! process.
 
+pub mod commands;
 pub mod durable;
 pub mod log_file;
 mod members;
@@ -77,8 +78,9 @@ fn guard(record: &GuardRecord) -> io::Result<bool> {
         user::prepare(record, user);
     }
     let signals = sys::Signals::open()?;
+    let commands = commands::Commands::listen(record.dir())?;
     let server = Server::listen(record.dir())?;
     durable::write_json(&record.path("started.json"), &Started { guard_pid: std::process::id() })?;
-    supervise::supervise(record, &plan, &signals, server)?;
+    supervise::supervise(record, &plan, &signals, server, commands)?;
     Ok(true)
 }

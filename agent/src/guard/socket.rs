@@ -90,6 +90,19 @@ pub fn short_path(dir: &File, name: &str) -> PathBuf {
     Path::new("/proc/self/fd").join(dir.as_raw_fd().to_string()).join(name)
 }
 
+/// Listens in the attempt's folder, and replaces the socket of a dead guard.
+pub(super) fn bind(dir: &Path, name: &str) -> io::Result<UnixListener> {
+    let folder = File::open(dir)?;
+    let path = short_path(&folder, name);
+    match std::fs::remove_file(&path) {
+        Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
+        _ => {}
+    }
+    let listener = UnixListener::bind(&path)?;
+    listener.set_nonblocking(true)?;
+    Ok(listener)
+}
+
 /// The guard's end of the socket.
 pub struct Server {
     listener: UnixListener,
@@ -103,17 +116,9 @@ struct Client {
 }
 
 impl Server {
-    /// Listens in the attempt's folder and replaces the socket of a dead guard.
+    /// Listens in the attempt's folder.
     pub fn listen(dir: &Path) -> io::Result<Self> {
-        let folder = File::open(dir)?;
-        let path = short_path(&folder, SOCKET);
-        match std::fs::remove_file(&path) {
-            Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
-            _ => {}
-        }
-        let listener = UnixListener::bind(&path)?;
-        listener.set_nonblocking(true)?;
-        Ok(Self { listener, clients: vec![] })
+        Ok(Self { listener: bind(dir, SOCKET)?, clients: vec![] })
     }
 
     /// Returns the file descriptors to wait for.

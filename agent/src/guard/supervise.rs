@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use pod_guard::fence::{Fence, Permission};
 use protocol::errors::FailureClass;
 
+use super::commands::Commands;
 use super::durable;
 use super::log_file::read_small;
 use super::members::Members;
@@ -33,7 +34,13 @@ const END_POLL: Duration = Duration::from_millis(20);
 const SIGNAL_GRACE_MS: u64 = 5_000;
 
 /// Runs the plan. Returns once no process is left and the outcome is durable.
-pub fn supervise(record: &GuardRecord, plan: &Plan, signals: &Signals, server: Server) -> io::Result<()> {
+pub(super) fn supervise(
+    record: &GuardRecord,
+    plan: &Plan,
+    signals: &Signals,
+    server: Server,
+    commands: Commands,
+) -> io::Result<()> {
     let status = Status::Starting { waiting_for: "processes to start".into() };
     let oom = OomMonitor::watch();
     let members = Members::of(plan);
@@ -42,6 +49,7 @@ pub fn supervise(record: &GuardRecord, plan: &Plan, signals: &Signals, server: S
         record,
         plan,
         server,
+        commands,
         status,
         running: BTreeMap::new(),
         members,
@@ -60,7 +68,7 @@ pub fn supervise(record: &GuardRecord, plan: &Plan, signals: &Signals, server: S
             return guard.finish();
         }
         let mut fds = vec![signals.as_raw_fd()];
-        fds.extend(guard.server.fds());
+        fds.extend(guard.server.fds().chain(guard.commands.fds()));
         sys::wait_readable(&fds, guard.next_check())?;
         if signals.asked_to_end() {
             guard.stop(Stop { grace_ms: SIGNAL_GRACE_MS, why: StopWhy::Shutdown });
@@ -73,6 +81,7 @@ pub fn supervise(record: &GuardRecord, plan: &Plan, signals: &Signals, server: S
                 GuardRequest::GoOn { asked, ttl_ms } => guard.extend_permission(asked, ttl_ms),
             }
         }
+        guard.serve_commands();
     }
 }
 
@@ -80,6 +89,7 @@ struct Guard<'a> {
     record: &'a GuardRecord,
     plan: &'a Plan,
     server: Server,
+    commands: Commands,
     status: Status,
     /// Live direct children, by process ID.
     running: BTreeMap<i32, Process>,
@@ -162,6 +172,13 @@ impl Guard<'_> {
         }
     }
 
+    fn serve_commands(&mut self) {
+        let running = || self.running.values().filter(|_| self.ending.is_none());
+        let named = |name: &str| running().find(|process| process.name == name);
+        let first = || self.plan.processes.iter().filter(|p| p.role == Role::Decides).find_map(|p| named(&p.name));
+        self.commands.serve(self.plan.user, |member| member.map_or_else(first, named));
+    }
+
     fn become_status(&mut self, status: Status) {
         if self.status != status {
             self.server.broadcast(&status);
@@ -185,6 +202,7 @@ impl Guard<'_> {
             match sys::reap()? {
                 // The end of an adopted orphan has no effect.
                 Reaped::Child(pid, exit) => {
+                    self.commands.on_exit(pid, exit);
                     if let Some(process) = self.running.remove(&pid) {
                         self.on_exit(&process, exit);
                     }
@@ -292,6 +310,7 @@ impl Guard<'_> {
     }
 
     fn decide(&mut self, ending: Ending, notice: Notice) {
+        self.commands.hang_up();
         // If this guard is killed during the cleanup, the agent still learns the outcome.
         if let Err(e) = self.record.decide(&Outcome { ending: ending.clone(), gone: false, killed: false }) {
             note(format_args!("the outcome is not durable yet: {e}"));

@@ -166,6 +166,7 @@ impl Link {
         loop {
             match connection.accept_bi().await {
                 Ok((send, mut receive)) => {
+                    let _ = send.set_priority(protocol::quic::BULK_PRIORITY);
                     let (runtime, pages, connection) = (self.runtime.clone(), self.pages.clone(), connection.clone());
                     self.tasks.spawn(async move {
                         match read_frame::<Opening>(&mut receive).await {

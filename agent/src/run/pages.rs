@@ -1,4 +1,4 @@
-//! Connections to the pages of attempts that coordinators request. Their number is limited, and
+//! The tunnels into attempts that coordinators request. Their number is limited, and
 //! each ends with either end, its attempt or the coordinator's connection.
 
 use std::collections::BTreeMap;
@@ -11,11 +11,11 @@ use quinn::{Connection, RecvStream, SendStream};
 
 use crate::runtime::any::AnyRuntime;
 
-/// The maximum number of connections to the page of one attempt. A browser opens six.
-const MAX_PER_ATTEMPT: usize = 16;
-/// The maximum number of connections to all pages. It is half of the streams of a coordinator
+/// The maximum number of tunnels into one attempt. A browser opens six.
+const MAX_PER_ATTEMPT: usize = 32;
+/// The maximum number of all tunnels. It is three quarters of the streams of a coordinator
 /// connection, so that logs always find a free one.
-const MAX_TOTAL: usize = 32;
+const MAX_TOTAL: usize = 96;
 /// The maximum number of characters in a reason. That many always fit into a response.
 const MAX_REASON_CHARS: usize = 900;
 
@@ -44,7 +44,7 @@ impl Pages {
         }
         if taken.values().sum::<usize>() >= MAX_TOTAL {
             return Err(format!(
-                "{MAX_TOTAL} connections to pages of this cluster are open, which is the maximum: try again later"
+                "{MAX_TOTAL} connections into jobs of this cluster are open, which is the maximum: try again later"
             ));
         }
         taken.insert(attempt, of_attempt + 1);
@@ -63,7 +63,7 @@ impl Pages {
         let attempt = request.attempt;
         let opened = async {
             let slot = self.acquire(attempt)?;
-            let page = runtime.page(attempt).await.map_err(|error| error.to_string())?;
+            let page = runtime.tunnel(attempt, request.target).await.map_err(|error| error.to_string())?;
             Ok::<_, String>((slot, page))
         };
         let opened = tokio::select! {
@@ -75,7 +75,7 @@ impl Pages {
         let (_slot, mut page) = match opened {
             Ok(opened) => opened,
             Err(reason) => {
-                tracing::debug!(%attempt, reason, "no page");
+                tracing::debug!(%attempt, reason, "no tunnel");
                 let reason = reason.chars().take(MAX_REASON_CHARS).collect();
                 if write_frame(&mut send, &PageAnswer::Refused { reason }).await.is_ok() {
                     let _ = send.finish();
@@ -84,7 +84,10 @@ impl Pages {
                 return;
             }
         };
-        if write_frame(&mut send, &PageAnswer::Opened { token: page.token.take() }).await.is_err() {
+        if write_frame(&mut send, &PageAnswer::Opened { token: page.token.take(), protocol: page.protocol.take() })
+            .await
+            .is_err()
+        {
             return;
         }
         let linger = page.linger;
@@ -93,7 +96,7 @@ impl Pages {
             () = runtime.ended(attempt) => Err(std::io::Error::other("the attempt has ended")),
         };
         if let Err(error) = relayed {
-            tracing::debug!(%attempt, %error, "a connection to a page broke off");
+            tracing::debug!(%attempt, %error, "a tunnel broke off");
         }
     }
 }
@@ -121,10 +124,10 @@ mod tests {
             |number: u32| format!("00000000-0000-0000-0000-000000000001-{number}").parse::<AttemptId>().unwrap();
         let pages = Pages::default();
         let mut first: Vec<ConnectionSlot> = (0..MAX_PER_ATTEMPT).map(|_| pages.acquire(attempt(1)).unwrap()).collect();
-        assert!(pages.acquire(attempt(1)).err().unwrap().starts_with("16 connections to it"));
+        assert!(pages.acquire(attempt(1)).err().unwrap().starts_with("32 connections to it"));
         let second: Vec<ConnectionSlot> =
-            (0..MAX_TOTAL - MAX_PER_ATTEMPT).map(|_| pages.acquire(attempt(2)).unwrap()).collect();
-        assert!(pages.acquire(attempt(3)).err().unwrap().starts_with("32 connections to pages of this cluster"));
+            (0..MAX_TOTAL - MAX_PER_ATTEMPT).map(|n| pages.acquire(attempt(10 + n as u32)).unwrap()).collect();
+        assert!(pages.acquire(attempt(3)).err().unwrap().starts_with("96 connections into jobs of this cluster"));
         first.pop();
         let third = pages.acquire(attempt(3)).unwrap();
         drop((first, second, third));

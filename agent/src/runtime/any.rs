@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use protocol::control::{AttemptState, LaunchOrder};
 use protocol::ids::{AttemptId, CommandNumber, MonotonicMs};
+use protocol::tunnel::Target;
 use protocol::workload::{Features, Framework};
 
 use super::code::CodeCache;
@@ -79,6 +80,15 @@ impl AnyRuntime {
         match self {
             AnyRuntime::Process(runtime) => runtime.page(attempt).await,
             AnyRuntime::Kubernetes(runtime) => runtime.page(attempt).await,
+        }
+    }
+
+    /// Opens a tunnel into a live attempt: to a target, or else to its page.
+    pub async fn tunnel(&self, attempt: AttemptId, target: Option<Target>) -> Result<Page, PageError> {
+        match (self, target) {
+            (_, None) => self.page(attempt).await,
+            (AnyRuntime::Process(runtime), Some(target)) => runtime.enter(attempt, target).await,
+            (AnyRuntime::Kubernetes(runtime), Some(target)) => Box::pin(runtime.enter(attempt, target)).await,
         }
     }
 

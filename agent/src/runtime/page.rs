@@ -1,5 +1,5 @@
-//! The web page that an attempt serves: Ray's dashboard or Spark's UI. Each connection to it is a
-//! stream of bytes.
+//! The far end of a tunnel into an attempt: its web page (Ray's dashboard or Spark's UI), another
+//! port, or a command. Each connection is a stream of bytes.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -25,6 +25,10 @@ pub struct Page {
     pub token: Option<String>,
     /// Time that the page may stay silent after the client closed its direction.
     pub linger: Duration,
+    /// The subprotocol of a stream.
+    pub protocol: Option<String>,
+    /// The task that serves the connection, and ends with it.
+    pub(super) task: Option<tokio_util::task::AbortOnDropHandle<()>>,
 }
 
 impl Page {
@@ -33,7 +37,7 @@ impl Page {
         token: Option<String>,
         linger: Duration,
     ) -> Self {
-        Self { bytes: Box::new(bytes), token, linger }
+        Self { bytes: Box::new(bytes), token, linger, protocol: None, task: None }
     }
 }
 
@@ -89,6 +93,9 @@ pub enum PageError {
         /// The error.
         cause: String,
     },
+    /// The member can't be entered, for this reason.
+    #[error("{0}")]
+    Refused(String),
     /// The attempt's record can't be read.
     #[error("the attempt's record can't be read: {0}")]
     Record(String),

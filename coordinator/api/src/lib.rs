@@ -81,7 +81,7 @@ pub struct Settings {
     pub installation: Option<Installation>,
     /// The store for uploaded code; with `None`, workloads with code are refused.
     pub code: Option<CodeStore>,
-    /// Ends long-lived responses (watches, logs, events, dashboards) when it is cancelled.
+    /// Ends long-lived responses (watches, logs, events, tunnels) when it is cancelled.
     pub stopping: CancellationToken,
 }
 
@@ -124,7 +124,7 @@ struct Inner {
     reasons: Arc<Reasons>,
     pool_summaries: Arc<config::PoolSummaries>,
     pages: crate::pages::PageCache,
-    dashboard_permits: dashboard::DashboardPermits,
+    tunnel_permits: workloads::tunnel::TunnelPermits,
 }
 
 impl Api {
@@ -141,7 +141,7 @@ impl Api {
             reasons,
             pool_summaries: Arc::default(),
             pages: crate::pages::PageCache::default(),
-            dashboard_permits: dashboard::DashboardPermits::default(),
+            tunnel_permits: workloads::tunnel::TunnelPermits::default(),
         };
         let api = Self(Arc::new(inner), None, Client::Other);
         if let Some(gate) = &api.settings().gate {
@@ -194,9 +194,9 @@ impl Api {
         &self.0.pages
     }
 
-    /// Returns the permits for connections to the dashboards of workloads.
-    pub fn dashboard_permits(&self) -> &dashboard::DashboardPermits {
-        &self.0.dashboard_permits
+    /// Returns the permits for tunnels into workloads.
+    pub(crate) fn tunnel_permits(&self) -> &workloads::tunnel::TunnelPermits {
+        &self.0.tunnel_permits
     }
 
     /// Reads the state within the time limit. `look` must be short, because it runs on the core's thread.

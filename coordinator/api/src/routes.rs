@@ -12,7 +12,7 @@ use self::Needs::{Everywhere, InNamespace, Nothing, SignIn, Somewhere};
 use crate::fleet::nodes;
 use crate::operations::{retention, revocations, upgrade, upkeep};
 use crate::sign_in::{audit, identity, tokens, web};
-use crate::workloads::{bulk, forecast};
+use crate::workloads::{bulk, enter, forecast};
 use crate::{
     Api, ROOT, backup, capacity, clusters, cordons, dashboard, explain, forget, health, issuer, kubernetes, logs,
     metrics, pages, quarantines, restored, workloads,
@@ -49,6 +49,13 @@ pub struct Route {
     pub kind: &'static str,
     /// The credential or role that it requires.
     pub needs: Needs,
+}
+
+impl Route {
+    /// Returns true if it leads into a running job. Such a request may change anything, even if it is a GET.
+    pub fn enters_a_job(&self) -> bool {
+        protocol::tunnel::Subresource::ALL.iter().any(|subresource| subresource.name() == self.verb)
+    }
 }
 
 /// The routes by path.
@@ -141,6 +148,8 @@ fn of_workloads(routes: Routes) -> Routes {
         .on("PUT /code/{namespace}/{name}", ("upload", "chunks"), InNamespace(Submitter), workloads::code::put)
         .on("GET /logs/{namespace}/{name}", ("get", "logs"), InNamespace(Viewer), logs::get)
         .on_all(aliased("POST", "/dashboard"), ("open", "dashboards"), InNamespace(Submitter), dashboard::post)
+        .on(&one("GET", "/exec"), ("exec", "workloads"), InNamespace(Submitter), enter::exec)
+        .on(&one("POST", "/portforward"), ("portforward", "workloads"), InNamespace(Submitter), enter::forward_port)
 }
 
 fn of_fleet(routes: Routes) -> Routes {

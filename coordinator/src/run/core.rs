@@ -6,7 +6,7 @@ use std::io::Write;
 use std::time::{Duration, Instant, SystemTime};
 
 use engine::commands::Command;
-use protocol::control::{LogRequest, PageRequest};
+use protocol::control::LogRequest;
 use protocol::ids::{ClusterName, MonotonicMs, ReplicaId};
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
@@ -240,14 +240,14 @@ impl Core {
                 });
                 Ok(())
             }
-            Request::Page { cluster, attempt, mut answer } => {
+            Request::Page { cluster, request, mut answer } => {
                 let link = self.link_of(&cluster);
                 self.spawner.spawn(async move {
                     let opening = async {
                         let no_link =
                             || PageError::NoAgent("its cluster is not connected to this coordinator".to_owned());
                         let link = link.ok_or_else(no_link)?;
-                        open_page(link, PageRequest { attempt }).await
+                        open_page(link, request).await
                     };
                     tokio::select! {
                         opened = opening => drop(answer.send(opened)),

@@ -40,6 +40,7 @@ impl AgentLink {
     /// Opens a stream with this purpose.
     pub(super) async fn open(&self, opening: &Opening) -> Result<(SendStream, RecvStream), String> {
         let (mut send, receive) = self.connection.open_bi().await.map_err(|e| e.to_string())?;
+        send.set_priority(protocol::quic::BULK_PRIORITY).map_err(|e| e.to_string())?;
         write_frame(&mut send, opening).await.map_err(|e| e.to_string())?;
         Ok((send, receive))
     }

@@ -41,7 +41,7 @@ limits! {
     CapacityFrame: 64 * MIB,
     AgentMessage: 64 * MIB,
     CoordinatorMessage: 4 * MIB,
-    Opening: KIB,
+    Opening: 128 * KIB,
     PageAnswer: 4 * KIB,
     CertificateNotice: MIB,
     CodeRequest: 3 * MIB,

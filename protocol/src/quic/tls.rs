@@ -34,15 +34,16 @@ pub const NODE_ALPN: &[u8] = b"tidewater-node/1";
 const IDLE: Duration = Duration::from_secs(10);
 /// The interval of keep-alive packets.
 const KEEP_ALIVE: Duration = Duration::from_secs(3);
-/// The limits on unacknowledged bytes: for one stream, and for all that a connection sends.
+/// The limit on unread bytes of one stream.
 const STREAM_WINDOW: u32 = 1024 * 1024;
-const SEND_WINDOW: u32 = 4 * 1024 * 1024;
 /// The largest number of streams of each kind that an end may have open.
-const STREAMS: u32 = 64;
-/// The limit on received bytes of a connection that aren't read yet. Readers of logs and pages may
-/// stop reading. Even if all of them do, the control stream, and with it the leases, still has
-/// space.
+const STREAMS: u32 = 128;
+/// The limit on a connection's unread bytes, and on its unacknowledged ones. Readers of logs and
+/// tunnels may stop reading, and their writers may be faster than the network. Even if all of them
+/// are, the control stream, and with it the leases, still has space.
 const CONNECTION_WINDOW: u32 = (STREAMS + 4) * STREAM_WINDOW;
+/// The priority of streams with users' data, which yield to the control stream.
+pub const BULK_PRIORITY: i32 = -1;
 /// The limits for all that a node sends, after and before its identity is known. The second is
 /// enough for a token.
 const NODE_WINDOW: u32 = 256 * 1024;
@@ -93,7 +94,7 @@ pub fn transport() -> TransportConfig {
         .keep_alive_interval(Some(KEEP_ALIVE))
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
         .receive_window(VarInt::from_u32(CONNECTION_WINDOW))
-        .send_window(u64::from(SEND_WINDOW))
+        .send_window(u64::from(CONNECTION_WINDOW))
         .max_concurrent_bidi_streams(VarInt::from_u32(STREAMS))
         .max_concurrent_uni_streams(VarInt::from_u32(STREAMS));
     config

@@ -327,14 +327,14 @@ pub fn openings() -> Vec<(&'static str, Opening)> {
     vec![
         ("log that is followed", log(true, None)),
         ("log of a worker", log(false, Some(3))),
-        ("page", Opening::Page(PageRequest { attempt: attempt() })),
+        ("page", Opening::Page(PageRequest { attempt: attempt(), target: None })),
     ]
 }
 
 pub fn page_answers() -> Vec<(&'static str, PageAnswer)> {
     vec![
-        ("opened", PageAnswer::Opened { token: None }),
-        ("opened to whoever has the token", PageAnswer::Opened { token: Some("secret".into()) }),
+        ("opened", PageAnswer::Opened { token: None, protocol: None }),
+        ("opened to whoever has the token", PageAnswer::Opened { token: Some("secret".into()), protocol: None }),
         ("refused", PageAnswer::Refused { reason: "it has ended".into() }),
     ]
 }

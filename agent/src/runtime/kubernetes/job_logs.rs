@@ -112,7 +112,7 @@ impl JobWorkers {
 
     /// Returns the pods of one worker or of all, by age and with their workers. Pods without an index are numbered by
     /// age, and those beyond the number of workers continue the failed ones.
-    fn select(&self, mut pods: Vec<Pod>, wanted: Option<u32>) -> Vec<(usize, Pod)> {
+    pub(super) fn select(&self, mut pods: Vec<Pod>, wanted: Option<u32>) -> Vec<(usize, Pod)> {
         pods.sort_by_cached_key(|pod| (pod.metadata.creation_timestamp.clone(), pod.metadata.name.clone()));
         let mut failed = VecDeque::new();
         let numbered = pods.into_iter().enumerate().map(|(position, pod)| {

@@ -114,19 +114,7 @@ impl KubernetesLog {
         };
         let listed = api.pages(&pods, &attempt_selector(attempt)).await;
         let (all, _) = listed.map_err(|error| LogError::Cluster(error.to_string()))?;
-        let mut members = match source {
-            LogSource::Program => program_pods(all),
-            LogSource::Members { placement, worker: None } => members_by_name(all, placement),
-            LogSource::Members { placement, worker: Some(number) } => {
-                let is_worker =
-                    |member: &MemberPod| placement.iter().any(|own| is_of(&member.pod, own) && !is_fixed(&own.group));
-                let mut workers = members_by_name(all, placement).into_iter().filter(is_worker);
-                vec![workers.nth(number as usize).ok_or(LogError::NoWorker(number))?]
-            }
-            LogSource::Worker { group, index, number } => {
-                vec![worker_pod(all, group, index).ok_or(LogError::NoWorker(number))?]
-            }
-        };
+        let mut members = select(all, source)?;
         let has_prefix = members.len() > 1;
         if mode == ReadMode::UntilEnded {
             members.retain(|member| phase(&member.pod) != "Pending");
@@ -171,9 +159,26 @@ impl KubernetesLog {
 }
 
 /// A pod with the name of its member.
-struct MemberPod {
+pub(super) struct MemberPod {
     name: String,
-    pod: Pod,
+    pub pod: Pod,
+}
+
+/// Selects among all pods of an attempt.
+pub(super) fn select(all: Vec<Pod>, source: LogSource<'_>) -> Result<Vec<MemberPod>, LogError> {
+    Ok(match source {
+        LogSource::Program => program_pods(all),
+        LogSource::Members { placement, worker: None } => members_by_name(all, placement),
+        LogSource::Members { placement, worker: Some(number) } => {
+            let is_worker =
+                |member: &MemberPod| placement.iter().any(|own| is_of(&member.pod, own) && !is_fixed(&own.group));
+            let mut workers = members_by_name(all, placement).into_iter().filter(is_worker);
+            vec![workers.nth(number as usize).ok_or(LogError::NoWorker(number))?]
+        }
+        LogSource::Worker { group, index, number } => {
+            vec![worker_pod(all, group, index).ok_or(LogError::NoWorker(number))?]
+        }
+    })
 }
 
 /// Returns the pods that print the program's output: Ray's submitter, which prints the log of the
@@ -211,11 +216,11 @@ fn members_by_name(mut pods: Vec<Pod>, placement: &[GroupPlacement]) -> Vec<Memb
     pods.into_iter().map(|pod| MemberPod { name: name_of(&pod).to_owned(), pod }).collect()
 }
 
-fn is_of(pod: &Pod, placement: &GroupPlacement) -> bool {
+pub(super) fn is_of(pod: &Pod, placement: &GroupPlacement) -> bool {
     group_of(pod) == Some(placement.group.as_str())
 }
 
-fn label(pod: &Pod, name: &str) -> Option<String> {
+pub(super) fn label(pod: &Pod, name: &str) -> Option<String> {
     pod.metadata.labels.as_ref()?.get(name).cloned()
 }
 

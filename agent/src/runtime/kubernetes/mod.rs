@@ -249,6 +249,11 @@ impl KubernetesRuntime {
         page::open(&self.shared, attempt).await
     }
 
+    /// Connects to a port or a stream of a live attempt's pod.
+    pub async fn enter(&self, attempt: AttemptId, target: protocol::tunnel::Target) -> Result<Page, PageError> {
+        page::enter::open(&self.shared, attempt, target).await
+    }
+
     /// Waits until an attempt is gone. Returns at once if the runtime does not know it.
     pub fn ended(&self, attempt: AttemptId) -> impl Future<Output = ()> + Send + use<> {
         gone(self.shared.lock_attempts().get(&attempt).map(|handle| handle.state.subscribe()))

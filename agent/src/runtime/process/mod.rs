@@ -10,6 +10,7 @@ mod attempt;
 mod batch;
 mod code;
 mod environment;
+mod exec;
 mod frameworks;
 mod link;
 mod logs;
@@ -298,6 +299,11 @@ impl ProcessRuntime {
     /// Connects to the page that a live attempt serves.
     pub async fn page(&self, attempt: AttemptId) -> Result<Page, PageError> {
         page::open(&self.inner, attempt).await
+    }
+
+    /// Connects to a port of a live attempt, or runs a command in it.
+    pub async fn enter(&self, attempt: AttemptId, target: protocol::tunnel::Target) -> Result<Page, PageError> {
+        page::enter(&self.inner, attempt, target).await
     }
 
     /// Waits until an attempt is gone. Returns at once if it is unknown.

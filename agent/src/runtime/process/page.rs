@@ -1,5 +1,5 @@
-//! Connections to the pages of attempts on this machine. Ray and Spark serve them on configured
-//! loopback ports.
+//! Tunnels into attempts on this machine. Ray and Spark serve their pages on configured loopback
+//! ports.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use protocol::control::AttemptState;
 use protocol::ids::AttemptId;
+use protocol::tunnel::{Service, Target};
 use protocol::workload::Framework;
 use tokio::net::TcpStream;
 
-use super::{AttemptOrder, Inner, blocking, ray, spark};
+use super::{AttemptOrder, Inner, blocking, exec, logs, ray, spark};
 use crate::guard::record::GuardRecord;
 use crate::runtime::page::{Page, PageError, REACH, name_of};
 
@@ -45,18 +46,35 @@ pub(super) async fn open(inner: &Inner, attempt: AttemptId) -> Result<Page, Page
     let Some(place) = place else {
         return Err(not_yet(waits_for.unwrap_or_else(|| "the attempt is being prepared".to_owned())));
     };
-    let connecting = TcpStream::connect((Ipv4Addr::LOCALHOST, place.port));
-    let connected =
-        tokio::time::timeout(REACH, connecting).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-    match (connected, waits_for) {
-        (Ok(stream), _) => {
-            // Data is forwarded without delay.
-            let _ = stream.set_nodelay(true);
-            Ok(Page::new(stream, place.token, LINGER))
-        }
+    match (connect(place.port).await, waits_for) {
+        (Ok(stream), _) => Ok(Page::new(stream, place.token, LINGER)),
         (Err(_), Some(waits_for)) => Err(not_yet(waits_for)),
         (Err(cause), None) => Err(PageError::Unreachable { whose, cause: format!("its port {}: {cause}", place.port) }),
     }
+}
+
+pub(super) async fn enter(inner: &Inner, attempt: AttemptId, target: Target) -> Result<Page, PageError> {
+    inner.handle(attempt).filter(|handle| !handle.state.borrow().is_final()).ok_or(PageError::NoAttempt)?;
+    let record = inner.record(attempt);
+    match target.service {
+        // All members share this machine's ports.
+        Service::Port(port) => {
+            let connected = connect(port.try_into().unwrap_or_default()).await;
+            let stream = connected.map_err(|cause| PageError::Refused(format!("port {port}: {cause}")))?;
+            Ok(Page::new(stream, None, LINGER))
+        }
+        Service::Stream(stream) => {
+            let member = target.worker.map(|number| logs::worker(&record, number)).transpose();
+            exec::open(record, member.map_err(|error| PageError::Record(error.to_string()))?, stream).await
+        }
+    }
+}
+
+async fn connect(port: u16) -> io::Result<TcpStream> {
+    let stream = tokio::time::timeout(REACH, TcpStream::connect((Ipv4Addr::LOCALHOST, port))).await??;
+    // Data is forwarded without delay.
+    let _ = stream.set_nodelay(true);
+    Ok(stream)
 }
 
 /// Returns the attempt's framework and the address of its page, which is `None` until the attempt

@@ -66,7 +66,9 @@ fn check_headers(
             host.as_ref().map_or("NAME", Authority::host)
         )));
     }
-    let Some(origin) = text(header::ORIGIN).filter(|_| !method.is_safe()) else { return Ok(()) };
+    // Browsers let any page open a WebSocket, with a GET.
+    let may_change = !method.is_safe() || headers.contains_key(header::UPGRADE);
+    let Some(origin) = text(header::ORIGIN).filter(|_| may_change) else { return Ok(()) };
     if !host.is_some_and(|host| is_same(&origin, &host)) {
         let at = named.unwrap_or_default();
         return Err(ApiError::Forbidden(format!(

@@ -31,6 +31,7 @@ mod scale;
 mod schedules;
 mod selector;
 mod status;
+mod streams;
 mod views;
 mod watch;
 mod workloads;
@@ -124,7 +125,7 @@ pub(crate) fn routes(mut routes: Routes) -> Routes {
         let handler = move |api, names, request| of_added_kind(verb, api, names, request);
         routes = routes.on(&request, (verb.name(), "workloads"), ADDED.needs(verb), handler);
     }
-    reviews::routes(openapi::routes(discovery::routes(routes)))
+    reviews::routes(openapi::routes(discovery::routes(streams::routes(routes))))
 }
 
 /// Answers a request for a path that no built-in kind has.

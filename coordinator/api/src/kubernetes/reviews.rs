@@ -137,6 +137,9 @@ fn route_of_resource<'a>(api: &'a Api, kinds: &[&Kind], attributes: &Attributes)
         ) => find(api, action, resource),
         ("get", "workloads", action @ ("explain" | "forecast")) => find(api, action, "workloads"),
         ("create", "workloads", "dashboard") => find(api, "open", "dashboards"),
+        ("get" | "create", resource @ ("pods" | "workloads"), action @ ("exec" | "attach" | "portforward")) => {
+            find(api, action, resource)
+        }
         ("get", "workloads", "tasks") => find(api, "list", "tasks"),
         ("create", "workloads", "tasks") => find(api, "cancel", "tasks"),
         ("create", "workloads", "rerun") => find(api, "rerun", "workloads"),

@@ -106,7 +106,7 @@ impl Drop for Entry<'_> {
         // An upload is recorded by its index.
         let is_recorded = |route: &Route| {
             let is_trivial = ["simulate", "review"].contains(&route.verb) || route.kind == "chunks";
-            route.kind == "backups" || (!route.method.is_safe() && !is_trivial)
+            route.kind == "backups" || route.enters_a_job() || (!route.method.is_safe() && !is_trivial)
         };
         if self.is_omitted || !(is_refusal(self.event.code) || self.route.is_some_and(is_recorded)) {
             return;

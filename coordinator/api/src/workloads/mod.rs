@@ -6,6 +6,7 @@ pub(crate) mod bulk;
 pub(crate) mod code;
 pub(crate) mod controls;
 pub mod dashboard;
+pub(crate) mod enter;
 pub mod explain;
 pub(crate) mod forecast;
 pub mod forget;
@@ -16,6 +17,7 @@ pub(crate) mod scan;
 pub(crate) mod schedules;
 pub(crate) mod submission;
 pub(crate) mod tasks;
+pub(crate) mod tunnel;
 pub mod watch;
 
 use std::sync::Arc;

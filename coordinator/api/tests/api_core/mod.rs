@@ -264,7 +264,7 @@ fn echo(first: &'static str) -> PageConnection {
         let _ = tokio::io::copy(&mut from, &mut to).await;
         let _ = to.shutdown().await;
     });
-    PageConnection { token: Some("secret".into()), bytes: Box::new(far) }
+    PageConnection { token: Some("secret".into()), protocol: None, bytes: Box::new(far) }
 }
 
 /// Returns the parts of a view that are not in the state.

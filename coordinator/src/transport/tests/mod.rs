@@ -137,11 +137,11 @@ impl TestSession {
         let answered = async {
             let (mut send, mut receive) = self.agent.accept_bi().await.unwrap();
             let opening = read_frame::<Opening>(&mut receive).await.unwrap().unwrap();
-            assert_eq!(opening, Opening::Page(PageRequest { attempt: attempt() }));
+            assert_eq!(opening, Opening::Page(PageRequest { attempt: attempt(), target: None }));
             write_frame(&mut send, &answer).await.unwrap();
             (send, receive)
         };
-        let opened = open_page(self.link.clone(), PageRequest { attempt: attempt() });
+        let opened = open_page(self.link.clone(), PageRequest { attempt: attempt(), target: None });
         let both = tokio::time::timeout(SOON, async { tokio::join!(opened, answered) }).await;
         let (opened, (send, receive)) = both.expect("the link stands still");
         (opened, send, receive)
@@ -153,7 +153,7 @@ async fn unread_dashboard_streams_do_not_block_leases() {
     let mut test_session = TestSession::new().await;
     let (mut unread, mut floods) = (vec![], vec![]);
     for _ in 0..PAGES {
-        let (page, mut send, receive) = test_session.page(PageAnswer::Opened { token: None }).await;
+        let (page, mut send, receive) = test_session.page(PageAnswer::Opened { token: None, protocol: None }).await;
         unread.push(page.unwrap());
         floods.push(tokio::spawn(async move {
             // The write blocks once the window is full.
@@ -201,7 +201,7 @@ async fn agent_gets_response_for_every_attempt() {
 #[tokio::test]
 async fn dashboard_stream_propagates_close_and_reset() {
     let test_session = TestSession::new().await;
-    let opened = || PageAnswer::Opened { token: Some("secret".into()) };
+    let opened = || PageAnswer::Opened { token: Some("secret".into()), protocol: None };
     let (page, mut send, mut receive) = test_session.page(opened()).await;
     let mut page = page.unwrap();
     assert_eq!(page.token.as_deref(), Some("secret"));
@@ -233,9 +233,9 @@ async fn agent_refusal_differs_from_absence() {
     let test_session = TestSession::new().await;
     let (page, ..) = test_session.page(PageAnswer::Refused { reason: "it is not up".into() }).await;
     assert_eq!(page.err(), Some(PageError::Refused("it is not up".into())));
-    let gone = open_page(test_session.link.clone(), PageRequest { attempt: attempt() });
+    let gone = open_page(test_session.link.clone(), PageRequest { attempt: attempt(), target: None });
     let (gone, ()) = tokio::join!(gone, async { test_session.agent.close(0u32.into(), b"gone") });
-    assert!(matches!(gone.err(), Some(PageError::NoAgent(_))));
+    assert!(matches!(gone.err(), Some(PageError::Unanswered(_))));
 }
 
 #[tokio::test]

@@ -1,6 +1,8 @@
 //! Connects to the dashboards of attempts, through the API server to the pod that serves them, as
 //! `kubectl port-forward` does.
 
+pub(super) mod enter;
+
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;

@@ -24,6 +24,16 @@ pub fn member_of(name: &str) -> Option<(&str, u32)> {
     Some((workload, number.parse().ok()?))
 }
 
+/// Returns the worker that a pod stands for. `None` for Ray's head, Spark's driver or the only member.
+pub fn worker_of(pod: &str, workload: &Workload, attempt: Option<&engine::state::Attempt>) -> Option<u32> {
+    let is_head = |group: &protocol::control::GroupPlacement| protocol::workload::is_fixed(&group.group);
+    let has_head = attempt.is_some_and(|attempt| attempt.placement.iter().any(is_head));
+    let has_several = attempt.is_some_and(|attempt| crate::logs::workers(attempt) > 1);
+    let has_workers = has_head || has_several || members::index_count(workload) > Some(1);
+    let (_, member) = member_of(pod).filter(|_| has_workers && !is_bare_pod(workload))?;
+    member.checked_sub(u32::from(has_head))
+}
+
 /// Returns true for a workload that was submitted as a Pod. It is shown as that.
 pub fn is_bare_pod(workload: &Workload) -> bool {
     let is_single = workload.task.is_none() && workload.runs.is_none() && workload.spec.array.is_none();

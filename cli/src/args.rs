@@ -39,14 +39,14 @@ pub struct Global {
     /// The namespace [default: the manifest's, or else `default`]
     #[arg(long, short, global = true, value_name = "NAME")]
     pub namespace: Option<Namespace>,
-    /// Output format: table, wide (more columns), json or yaml (objects of the API)
+    /// Output format: table, wide (more columns), json or yaml (objects of the API), or name
     #[arg(long, short, global = true, value_enum, default_value_t = Format::Table, value_name = "FORMAT")]
     #[arg(hide_possible_values = true)]
     pub output: Format,
     /// Disable colours; by default they are used on terminals (see NO_COLOR and CLICOLOR_FORCE)
     #[arg(long, global = true)]
     pub no_color: bool,
-    /// Stop after this time, such as 90s or 10m, with exit code 124
+    /// Stop this command after this time, such as 90s or 10m, with exit code 124; workloads continue
     #[arg(long, global = true, value_name = "TIME")]
     pub timeout: Option<Span>,
     /// How long to retry while the server does not respond [default: 3s for reads, 20s for changes]
@@ -72,6 +72,8 @@ pub enum Format {
     Json,
     /// Objects of the API as YAML
     Yaml,
+    /// The names of workloads, one on each line
+    Name,
 }
 
 /// All commands.
@@ -89,6 +91,18 @@ pub enum Command {
     Forecast(commands::forecast::Args),
     /// Print the logs of a workload
     Logs(commands::logs::Args),
+    /// Wait until workloads have ended, or until they run
+    Wait(commands::wait_for::Args),
+    /// Submit an ended workload again, or rerun the failed tasks of an array
+    Rerun(commands::rerun::Args),
+    /// Queue for resources, open a terminal there, and free them on exit
+    Shell(Box<commands::enter::shell::Args>),
+    /// Run a command in a running workload
+    Exec(commands::enter::exec::Args),
+    /// Copy files to or from a running workload
+    Cp(commands::enter::copy::Args),
+    /// Make ports of a running workload available on this machine
+    PortForward(commands::enter::port_forward::Args),
     /// Open the Ray dashboard or Spark UI of a workload on this machine
     Dashboard(commands::dashboard::Args),
     /// Keep workloads in the queue, and stop those that run
@@ -103,8 +117,6 @@ pub enum Command {
     Forget(commands::forget::Args),
     /// List the tasks of an array
     Tasks(commands::tasks::Args),
-    /// Run the failed tasks of an array again
-    Rerun(commands::rerun::Args),
     /// Show free GPUs by cluster and model, and whether a gang would fit
     Capacity(commands::capacity::Args),
     /// Simulate changes of the fleet, the pools or the queue
@@ -185,21 +197,12 @@ pub const GROUPS: &[(&str, &[&str])] = &[
     (
         "Workloads",
         &[
-            "submit",
-            "get",
-            "describe",
-            "why",
-            "forecast",
-            "logs",
-            "dashboard",
-            "hold",
-            "release",
-            "cancel",
-            "delete",
-            "forget",
+            "submit", "get", "describe", "why", "forecast", "logs", "wait", "rerun", "hold", "release", "cancel",
+            "delete", "forget",
         ],
     ),
-    ("Arrays", &["tasks", "rerun"]),
+    ("Inside a workload", &["shell", "exec", "cp", "port-forward", "dashboard"]),
+    ("Arrays", &["tasks"]),
     (
         "The fleet",
         &[
@@ -230,6 +233,7 @@ const EXAMPLES: &str = "\
 Examples:
   tidewater submit -f train.yaml --wait                      submit it and wait until it ends
   tidewater submit --name smoke --gpus 8 --gpu H100 --count 2 --follow -- python train.py
+  tidewater submit --code . --gpus 1 -- python train.py      run the code of this directory
   tidewater get -A -w                                        watch every workload
   tidewater why train                                        explain why it waits, by cluster
   tidewater capacity --sku H100 --gang 4 --gpus-per-node 8   would a gang of 4 nodes start now?";

@@ -43,6 +43,9 @@ pub enum Failure {
     /// The command was interrupted by Ctrl-C.
     #[error("{0}")]
     Interrupted(String),
+    /// A command in a workload has exited with this code, which is passed on without a message.
+    #[error("the command exited with code {0}")]
+    Remote(u8),
     /// The reader of the output has exited, like `head` does. This is not an error.
     #[error("the reader of the output is gone")]
     ReaderGone,
@@ -65,6 +68,7 @@ fn code(error: &anyhow::Error) -> u8 {
             Failure::Incomplete => 4,
             Failure::TimedOut(_) => 124,
             Failure::Interrupted(_) => 130,
+            Failure::Remote(code) => *code,
             Failure::ReaderGone => 0,
         };
     }
@@ -94,7 +98,7 @@ fn code(error: &anyhow::Error) -> u8 {
 pub fn report(ended: anyhow::Result<()>, out: &Out) -> ExitCode {
     let Err(error) = ended else { return ExitCode::SUCCESS };
     match error.downcast_ref::<Failure>() {
-        Some(Failure::ReaderGone) => {}
+        Some(Failure::ReaderGone | Failure::Remote(_)) => {}
         Some(Failure::Input(problems)) => problems.iter().for_each(|problem| out.error(problem)),
         Some(Failure::Interrupted(hint)) => out.note(hint),
         _ => out.error(&format!("{error:#}")),

@@ -56,7 +56,7 @@ pub use submit::{ListOptions, Submitted};
 pub use tasks::TaskQuery;
 pub use users::{AuditQuery, PermissionQuery};
 pub use wait::phase_of;
-pub use workloads::{LogQuery, Scope, WorkloadExplanation, default_namespace};
+pub use workloads::{LogQuery, LogWindow, Scope, WorkloadExplanation, default_namespace};
 
 use credentials::Bearer;
 use proxy::Proxies;

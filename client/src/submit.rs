@@ -71,10 +71,29 @@ impl Client {
         workloads: &[Entry],
         options: ListOptions,
     ) -> Result<Vec<SubmissionResult>, ClientError> {
+        self.post_list(workloads, options, None).await
+    }
+
+    /// Returns what [`Client::submit_list`] would, but submits nothing.
+    pub async fn dry_run(
+        &self,
+        workloads: &[Entry],
+        options: ListOptions,
+    ) -> Result<Vec<SubmissionResult>, ClientError> {
+        self.post_list(workloads, options, Some(("dryRun", "All".to_owned()))).await
+    }
+
+    async fn post_list(
+        &self,
+        workloads: &[Entry],
+        options: ListOptions,
+        parameter: Option<(&str, String)>,
+    ) -> Result<Vec<SubmissionResult>, ClientError> {
         let workloads: Vec<_> = workloads.iter().map(with_uid).collect();
         let items = serde_json::to_string(&workloads).expect("a workload has only text keys");
         let body = format!(r#"{{"apiVersion":"v1","kind":"List","items":{items}}}"#);
-        let query = [("atomic", options.atomic.to_string()), ("objects", options.objects.to_string())];
+        let mut query = vec![("atomic", options.atomic.to_string()), ("objects", options.objects.to_string())];
+        query.extend(parameter);
         let reply = self.request(Method::POST, &[ROOT, &["workloads"]].concat(), &query, Some(body.as_bytes())).await?;
         Ok(reply.read::<SubmissionResults>()?.items)
     }

@@ -46,6 +46,17 @@ pub struct LogQuery {
     pub follow: bool,
 }
 
+/// Selects the recent part of a log.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct LogWindow {
+    /// Only this many of the last lines of each member.
+    pub tail: Option<u64>,
+    /// Only the lines since this time.
+    pub since: Option<std::time::SystemTime>,
+    /// Whether each line begins with its time.
+    pub timestamps: bool,
+}
+
 impl Client {
     /// Returns a workload.
     pub async fn get(&self, key: &WorkloadKey) -> Result<WorkloadObject, ClientError> {
@@ -94,8 +105,21 @@ impl Client {
 
     /// Returns the log of an attempt.
     pub async fn logs(&self, key: &WorkloadKey, log: LogQuery) -> Result<ByteStream, ClientError> {
+        self.logs_within(key, log, LogWindow::default()).await
+    }
+
+    /// Returns a part of the log of an attempt.
+    pub async fn logs_within(
+        &self,
+        key: &WorkloadKey,
+        log: LogQuery,
+        window: LogWindow,
+    ) -> Result<ByteStream, ClientError> {
         let LogQuery { attempt, worker, follow } = log;
         let mut query = vec![];
+        query.extend(window.tail.map(|lines| ("tailLines", lines.to_string())));
+        query.extend(window.since.map(|time| ("sinceTime", humantime::format_rfc3339_millis(time).to_string())));
+        query.extend(window.timestamps.then(|| ("timestamps", "true".to_owned())));
         if let Some(worker) = worker {
             query.push(("worker", worker.to_string()));
         }

@@ -280,6 +280,8 @@ pub struct LogQuery {
     pub attempt: AttemptId,
     /// True to continue until the attempt ends.
     pub follow: bool,
+    /// True if lines should begin with their times.
+    pub timestamps: bool,
     /// The only worker to read, counted from 0 in the order of the placement, without Ray's head
     /// and Spark's driver.
     pub worker: Option<u32>,

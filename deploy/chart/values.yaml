@@ -166,7 +166,8 @@ agent:
 
   # Settings for the pods of jobs, not for the agent's own.
   jobs:
-    # The image from which jobs with failover copy their guard. Default: `image`. Pods pull it in
+    # The image from which jobs get their guard for failover, and the program that fetches their code.
+    # Default: `image`. Pods pull it in
     # their own namespace, without image.pullSecrets.
     guardImage: ""
     # Taints that all jobs tolerate, as KEY[=VALUE][:EFFECT].

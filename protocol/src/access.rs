@@ -195,6 +195,9 @@ pub struct WhoAmI {
     /// The creator, if the caller is a token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub created_by: Option<String>,
+    /// The name under which a token's workloads are recorded. Those of other callers have `user`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub submitter: Option<String>,
     /// True if the access file makes the user an admin.
     pub admin: bool,
     /// The names of the user's bindings.

@@ -516,6 +516,10 @@ pub struct LogRequest {
     /// Ray's head and Spark's driver. `None` for the program's own output: that of Ray's or
     /// Spark's driver, or of all members of a batch workload.
     pub worker: Option<u32>,
+    /// True if lines should begin with their times. Agents before 0.3.0 ignore it.
+    #[n(3, default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub timestamps: bool,
 }
 
 /// A request for a tunnel into an attempt: by default, one connection to the page that it serves,

@@ -12,6 +12,7 @@
 pub mod commands;
 pub mod durable;
 pub mod log_file;
+pub mod log_times;
 mod members;
 pub mod notice;
 mod oom;

@@ -17,6 +17,7 @@ use protocol::errors::FailureClass;
 use super::commands::Commands;
 use super::durable;
 use super::log_file::read_small;
+use super::log_times::{self, MarkWriter};
 use super::members::Members;
 use super::notice::Notice;
 use super::oom::{OomKills, OomMonitor};
@@ -50,6 +51,7 @@ pub(super) fn supervise(
         plan,
         server,
         commands,
+        marks: MarkWriter::default(),
         status,
         running: BTreeMap::new(),
         members,
@@ -62,6 +64,7 @@ pub(super) fn supervise(
     loop {
         guard.update_fence();
         let childless = guard.reap_all()?;
+        guard.marks.update();
         guard.check_ready();
         guard.continue_removals();
         if guard.continue_ending(childless) {
@@ -69,7 +72,10 @@ pub(super) fn supervise(
         }
         let mut fds = vec![signals.as_raw_fd()];
         fds.extend(guard.server.fds().chain(guard.commands.fds()));
-        sys::wait_readable(&fds, guard.next_check())?;
+        sys::wait_readable(
+            &fds,
+            Some(guard.next_check().map_or(log_times::INTERVAL, |due| due.min(log_times::INTERVAL))),
+        )?;
         if signals.asked_to_end() {
             guard.stop(Stop { grace_ms: SIGNAL_GRACE_MS, why: StopWhy::Shutdown });
         }
@@ -90,6 +96,7 @@ struct Guard<'a> {
     plan: &'a Plan,
     server: Server,
     commands: Commands,
+    marks: MarkWriter,
     status: Status,
     /// Live direct children, by process ID.
     running: BTreeMap<i32, Process>,
@@ -153,6 +160,7 @@ impl Guard<'_> {
     fn start_all(&mut self) {
         self.undecided = self.plan.processes.iter().filter(|p| p.role == Role::Decides).count();
         for process in &self.plan.processes {
+            self.marks.watch(&process.log);
             match spawn(process, self.plan.user) {
                 Ok(pid) => {
                     self.running.insert(pid, process.clone());
@@ -266,6 +274,7 @@ impl Guard<'_> {
             Err(e) => return note(format_args!("can't read the change of members: {e}")),
         };
         for process in self.members.start(&order) {
+            self.marks.watch(&process.log);
             match spawn(&process, self.plan.user) {
                 Ok(pid) => drop(self.running.insert(pid, process)),
                 Err(message) => {

@@ -221,6 +221,7 @@ async fn open_log(runtime: &AnyRuntime, request: &LogRequest) -> Result<AnyLog, 
 /// Sends a requested log until it ends or the coordinator stops reading.
 async fn serve_log(runtime: AnyRuntime, connection: Connection, request: LogRequest, mut send: SendStream) {
     let mut stream = match open_log(&runtime, &request).await {
+        Ok(stream) if request.timestamps => stream.with_times(),
         Ok(stream) => stream,
         Err(error) => {
             tracing::debug!(attempt = %request.attempt, %error, "no log");

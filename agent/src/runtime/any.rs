@@ -54,6 +54,14 @@ impl AnyLogError {
 }
 
 impl AnyLog {
+    /// Lets each line begin with its time, if that is known.
+    pub fn with_times(self) -> Self {
+        match self {
+            AnyLog::Process(log) => AnyLog::Process(log.with_times()),
+            AnyLog::Kubernetes(log) => AnyLog::Kubernetes(log.with_times()),
+        }
+    }
+
     /// Returns the next piece, or `None` at the end. The call may only be cancelled between pieces.
     pub async fn next(&mut self) -> Option<std::io::Result<Bytes>> {
         match self {

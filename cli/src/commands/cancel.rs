@@ -5,10 +5,12 @@ use protocol::ids::WorkloadName;
 use protocol::workload::IndexSet;
 use tidewater_client::Reply;
 
+use super::selection::Selection;
 use super::tasks::parse_indexes;
 use super::{each, key};
 use crate::args::Global;
 use crate::render::Out;
+use crate::render::workload::is_terminal;
 use crate::server::{PATIENCE_TO_CHANGE, connect};
 
 /// Arguments of `tidewater cancel`.
@@ -17,8 +19,10 @@ use crate::server::{PATIENCE_TO_CHANGE, connect};
 The workload gets SIGTERM, and is killed at the end of its grace period; `get` shows Draining until it is gone.")]
 pub struct Args {
     /// Workloads to cancel
-    #[arg(required = true, value_name = "NAME")]
+    #[arg(value_name = "NAME", required_unless_present = "Selection", conflicts_with = "Selection")]
     names: Vec<WorkloadName>,
+    #[command(flatten)]
+    selection: Selection,
     /// Kill it without a grace period; work that it has not saved is lost
     #[arg(long)]
     now: bool,
@@ -30,14 +34,15 @@ pub struct Args {
 /// Runs the command.
 pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
     let client = connect(global, PATIENCE_TO_CHANGE)?;
+    let names = args.selection.names(&args.names, &client, global, out, |object| !is_terminal(object)).await?;
     if let Some(indexes) = &args.index {
         let cancel = async |name: &WorkloadName| {
             client.cancel_tasks(&key(name, global), indexes.clone(), args.now).await.map(Some)
         };
-        return each("workload", &args.names, out, cancel, |_| "tasks cancelled").await;
+        return each("workload", &names, out, cancel, |_| "tasks cancelled").await;
     }
     let cancel = async |name: &WorkloadName| client.cancel(&key(name, global), args.now).await.map(Some);
-    each("workload", &args.names, out, cancel, outcome).await
+    each("workload", &names, out, cancel, outcome).await
 }
 
 /// Returns the result for a workload, which may have ended by itself before.

@@ -1,11 +1,20 @@
 //! `tidewater delete`: ends workloads and deletes their records.
 
-use protocol::ids::WorkloadName;
+use std::cell::RefCell;
+use std::time::Duration;
 
+use protocol::ids::{WorkloadKey, WorkloadName};
+use serde_json::Value;
+use tidewater_client::{Client, ClientError};
+
+use super::selection::Selection;
 use super::{each, key};
 use crate::args::Global;
-use crate::render::Out;
+use crate::render::{Out, progress};
 use crate::server::{PATIENCE_TO_CHANGE, connect};
+
+/// The time between two looks at a workload that is being deleted.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Arguments of `tidewater delete`.
 #[derive(Debug, clap::Args)]
@@ -13,13 +22,48 @@ use crate::server::{PATIENCE_TO_CHANGE, connect};
 A running workload is terminated first; its record is removed once nothing of it is left.")]
 pub struct Args {
     /// Workloads to delete
-    #[arg(required = true, value_name = "NAME")]
+    #[arg(value_name = "NAME", required_unless_present = "Selection", conflicts_with = "Selection")]
     names: Vec<WorkloadName>,
+    #[command(flatten)]
+    selection: Selection,
+    /// Wait until they are gone, so that their names and resources are free
+    #[arg(long, short)]
+    wait: bool,
 }
 
 /// Runs the command.
 pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
     let client = connect(global, PATIENCE_TO_CHANGE)?;
-    let delete = async |name: &WorkloadName| client.delete(&key(name, global)).await;
-    each("workload", &args.names, out, delete, |_| "deleted").await
+    let names = args.selection.names(&args.names, &client, global, out, |_| true).await?;
+    let ending = RefCell::new(vec![]);
+    let delete = async |name: &WorkloadName| {
+        let key = key(name, global);
+        let response = match client.delete(&key).await {
+            // A task goes with its array.
+            Err(error) if is_missing(&error) && args.selection.is_given() => return Ok(None),
+            response => response?,
+        };
+        ending.borrow_mut().push((key, response.as_ref().map(|object| object.json()["metadata"]["uid"].clone())));
+        Ok(response)
+    };
+    let deleted = each("workload", &names, out, delete, |_| "deleted").await;
+    for (key, uid) in ending.take().into_iter().filter(|_| args.wait) {
+        progress::with_spinner("waiting for the end", until_gone(&client, &key, uid.unwrap_or_default())).await?;
+    }
+    deleted
+}
+
+fn is_missing(error: &ClientError) -> bool {
+    matches!(error, ClientError::Refused { status, .. } if status.code == 404)
+}
+
+/// Waits until a workload is gone, even if another one has taken its name since.
+async fn until_gone(client: &Client, key: &WorkloadKey, uid: Value) -> anyhow::Result<()> {
+    loop {
+        match client.get(key).await {
+            Ok(object) if serde_json::to_value(object.metadata.uid)? == uid => tokio::time::sleep(POLL_INTERVAL).await,
+            Err(error) if !is_missing(&error) => return Err(error.into()),
+            _ => return Ok(()),
+        }
+    }
 }

@@ -4,6 +4,7 @@ use protocol::api::{List, WorkloadObject};
 use protocol::ids::WorkloadName;
 use tidewater_client::{Change, Client, DEFAULT_PAGE_SIZE, Scope};
 
+use super::selection::{Filter, Selection};
 use super::{clusters, key};
 use crate::args::{Format, Global};
 use crate::exit::Failure;
@@ -19,6 +20,7 @@ Examples:
   tidewater get -A -o wide          workloads of all namespaces, with their messages
   tidewater get train -o yaml       one workload with all fields
   tidewater get train -w            a line for each change
+  tidewater get --mine -l team=vision -o name
   tidewater get clusters
   tidewater get nodes eu-west-1     nodes of a cluster, with their GPUs")]
 pub struct Args {
@@ -28,6 +30,8 @@ pub struct Args {
     /// Include the workloads of all namespaces
     #[arg(long, short = 'A')]
     all_namespaces: bool,
+    #[command(flatten)]
+    selection: Selection,
     /// Print changes as they happen
     #[arg(long, short)]
     watch: bool,
@@ -43,6 +47,9 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
         Some((first, rest)) => (first.as_str(), rest),
         None => ("workloads", &[][..]),
     };
+    if args.selection.is_given() && !(matches!(kind, "workloads" | "workload") && rest.is_empty()) {
+        return Err(Failure::input("--selector and --mine select among all workloads: leave the names out").into());
+    }
     let names = match kind {
         "clusters" | "cluster" => {
             if args.watch {
@@ -78,32 +85,41 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
             [one] => Scope::Workload(key(one, global)),
             _ => scope,
         };
-        return watch(&connect(PATIENCE_TO_CHANGE)?, scope, &names, out).await;
+        let client = connect(PATIENCE_TO_CHANGE)?;
+        return watch(&client, scope, &names, &args.selection.filter(&client).await?, out).await;
     }
     let client = connect(PATIENCE_TO_READ)?;
-    if names.is_empty() { list(&client, scope, out).await } else { some(&client, &names, global, out).await }
+    if names.is_empty() {
+        list(&client, scope, &args.selection, out).await
+    } else {
+        some(&client, &names, global, out).await
+    }
 }
 
 /// Prints each page as it arrives, so that a long list appears immediately and is never held in
 /// memory.
-async fn list(client: &Client, scope: Scope, out: &Out) -> anyhow::Result<()> {
+async fn list(client: &Client, scope: Scope, selection: &Selection, out: &Out) -> anyhow::Result<()> {
+    let filter = selection.filter(client).await?;
     let mut pages = client.pages(&scope);
     let (mut widths, mut objects, mut empty) = (table::Widths::default(), StreamedList::new(out), true);
-    while let Some(page) = progress::with_spinner("waiting for the server", pages.next()).await? {
+    while let Some(mut page) = progress::with_spinner("waiting for the server", pages.next()).await? {
+        page.items.retain(|object| filter.accepts(object));
         empty &= page.items.is_empty();
         match out.for_people() {
             true if page.items.is_empty() => {}
             true => out.print(&workload::part(&page.items, out, scope == Scope::All, &mut widths))?,
+            false if out.format == Format::Name => out.object(&page, String::new)?,
             false => objects.page(page)?,
         }
     }
     if !out.for_people() {
-        return objects.end();
+        return if out.format == Format::Name { Ok(()) } else { objects.end() };
     }
     if empty {
+        let such = if selection.is_given() { "such " } else { "" };
         out.note(&match &scope {
-            Scope::All | Scope::Workload(_) => "No workloads.".to_owned(),
-            Scope::Namespace(namespace) => format!("No workloads in namespace {namespace}."),
+            Scope::All | Scope::Workload(_) => format!("No {such}workloads."),
+            Scope::Namespace(namespace) => format!("No {such}workloads in namespace {namespace}."),
         });
     }
     Ok(())
@@ -129,7 +145,13 @@ async fn some(client: &Client, names: &[WorkloadName], global: &Global, out: &Ou
 }
 
 /// Prints the current workloads, and a line or an object for each change, until it is interrupted.
-async fn watch(client: &Client, scope: Scope, names: &[WorkloadName], out: &Out) -> anyhow::Result<()> {
+async fn watch(
+    client: &Client,
+    scope: Scope,
+    names: &[WorkloadName],
+    filter: &Filter,
+    out: &Out,
+) -> anyhow::Result<()> {
     let namespaces = scope == Scope::All;
     let mut changes = client.changes(scope);
     let mut widths = GrowingColumns::default();
@@ -138,11 +160,12 @@ async fn watch(client: &Client, scope: Scope, names: &[WorkloadName], out: &Out)
             Change::Updated(object) => (object, false),
             Change::Deleted(object) => (object, true),
         };
-        if !names.is_empty() && !names.contains(&object.metadata.name) {
+        if !filter.accepts(&object) || (!names.is_empty() && !names.contains(&object.metadata.name)) {
             continue;
         }
         match out.format {
             Format::Table | Format::Wide => out.print(&widths.line(&object, gone, namespaces, out))?,
+            Format::Name => out.object(&object, String::new)?,
             // Each object is on one line, so that programs can read the output while it grows.
             Format::Json => out.print(&format!("{}\n", serde_json::to_string(&event(&object, gone))?))?,
             Format::Yaml => out.object(&event(&object, gone), String::new).and_then(|()| out.print("---\n"))?,

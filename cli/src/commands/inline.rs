@@ -1,4 +1,4 @@
-//! Workloads that are described on the command line: `submit --name N --gpus 8 -- python train.py`.
+//! Workloads that are described on the command line: `submit --gpus 8 -- python train.py`.
 
 use std::collections::BTreeMap;
 
@@ -14,147 +14,126 @@ use protocol::workload::{
     RegionSpec, RetrySpec, SparkSpec, Spread, VolumeUse, WorkloadSpec, ZoneSpec,
 };
 
+use super::submit::name::NameArg;
 use crate::args::Global;
 use crate::exit::Failure;
-use crate::manifest::make_absolute;
+use crate::manifest::{Entry, make_absolute};
 
-// Each option has its own conflict with `file`, because clap ignores `requires` if the required
-// option conflicts with a given one.
 /// A workload that is described by options.
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Without a file")]
 pub struct Inline {
-    /// The name of the workload
-    #[arg(long, value_name = "NAME", conflicts_with = "file")]
-    name: Option<WorkloadName>,
     /// The framework: batch (plain processes), torch (batch for torchrun, Lightning and Accelerate), ray
     /// (the command is the driver of the job) or spark (the command is the application's file with its arguments) [default: batch]
-    #[arg(
-        long,
-        value_enum,
-        value_name = "FRAMEWORK",
-        requires = "name",
-        conflicts_with = "file",
-        hide_possible_values = true
-    )]
-    framework: Option<FrameworkArg>,
+    #[arg(long, value_enum, value_name = "FRAMEWORK", hide_possible_values = true)]
+    pub(super) framework: Option<FrameworkArg>,
     /// The number of members: batch processes, Ray workers or Spark executors [default: 1]
-    #[arg(long, value_name = "N", requires = "name", conflicts_with = "file", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     count: Option<u32>,
     /// GPUs per member [default: 0]
-    #[arg(long, value_name = "G", requires = "name", conflicts_with = "file")]
+    #[arg(long, value_name = "G")]
     gpus: Option<Gpus>,
     /// Accepted GPU models, in order of preference
-    #[arg(long, value_name = "MODEL", requires = "gpus", conflicts_with = "file", value_delimiter = ',', value_parser = crate::models::parse)]
+    #[arg(long, value_name = "MODEL", requires = "gpus", value_delimiter = ',', value_parser = crate::models::parse)]
     gpu: Vec<Sku>,
     /// CPU cores per member [default: 1]
-    #[arg(long, value_name = "CORES", requires = "name", conflicts_with = "file")]
+    #[arg(long, value_name = "CORES")]
     cpu: Option<Cpu>,
     /// Memory per member [default: 1Gi]
-    #[arg(long, value_name = "AMOUNT", requires = "name", conflicts_with = "file")]
+    #[arg(long, value_name = "AMOUNT")]
     memory: Option<Memory>,
     /// CPU cores of the Ray head or Spark driver [default: 1]
-    #[arg(long, value_name = "CORES", requires = "name", conflicts_with = "file")]
+    #[arg(long, value_name = "CORES")]
     head_cpu: Option<Cpu>,
     /// Memory of the Ray head or Spark driver [default: 2Gi]
-    #[arg(long, value_name = "AMOUNT", requires = "name", conflicts_with = "file")]
+    #[arg(long, value_name = "AMOUNT")]
     head_memory: Option<Memory>,
     /// The container image; ignored by runtimes without containers
-    #[arg(long, requires = "name", conflicts_with = "file")]
+    #[arg(long)]
     image: Option<String>,
-    /// An environment variable for all members
-    #[arg(long, value_name = "NAME=VALUE", requires = "name", conflicts_with = "file", value_parser = variable)]
-    env: Vec<(String, String)>,
     /// A PersistentVolumeClaim that all members mount. Options follow another colon: ro, shared, subPath=FOLDER
-    #[arg(long, value_name = "CLAIM:/PATH", requires = "name", conflicts_with = "file")]
+    #[arg(long, value_name = "CLAIM:/PATH")]
     volume: Vec<VolumeUse>,
     /// The working directory of the command [default: the current one]
-    #[arg(long, value_name = "DIR", requires = "name", conflicts_with = "file")]
+    #[arg(long, value_name = "DIR")]
     working_dir: Option<String>,
     /// The resource pool, by name or path, such as research/vision [default: the namespace's]
-    #[arg(long, value_name = "POOL", requires = "name", conflicts_with = "file")]
+    #[arg(long, value_name = "POOL")]
     pool: Option<PoolPath>,
     /// The priority in the queue; higher ones go first [default: 0]
-    #[arg(long, value_name = "N", requires = "name", conflicts_with = "file", allow_negative_numbers = true)]
+    #[arg(long, value_name = "N", allow_negative_numbers = true)]
     priority: Option<i32>,
     /// Run only in these clusters
-    #[arg(long, value_name = "CLUSTER", requires = "name", conflicts_with = "file", value_delimiter = ',')]
+    #[arg(long, value_name = "CLUSTER", value_delimiter = ',')]
     cluster: Vec<ClusterName>,
     /// Prefer these clusters
-    #[arg(long, value_name = "CLUSTER", requires = "name", conflicts_with = "file", value_delimiter = ',')]
+    #[arg(long, value_name = "CLUSTER", value_delimiter = ',')]
     prefer_cluster: Vec<ClusterName>,
     /// Never run in these clusters
-    #[arg(long, value_name = "CLUSTER", requires = "name", conflicts_with = "file", value_delimiter = ',')]
+    #[arg(long, value_name = "CLUSTER", value_delimiter = ',')]
     avoid_cluster: Vec<ClusterName>,
     /// Run only in these regions
-    #[arg(long, value_name = "REGION", requires = "name", conflicts_with = "file", value_delimiter = ',')]
+    #[arg(long, value_name = "REGION", value_delimiter = ',')]
     region: Vec<Region>,
     /// Prefer these regions
-    #[arg(long, value_name = "REGION", requires = "name", conflicts_with = "file", value_delimiter = ',')]
+    #[arg(long, value_name = "REGION", value_delimiter = ',')]
     prefer_region: Vec<Region>,
     /// Run only on nodes in these zones
-    #[arg(long, value_name = "ZONE", requires = "name", conflicts_with = "file", value_delimiter = ',')]
+    #[arg(long, value_name = "ZONE", value_delimiter = ',')]
     zone: Vec<Zone>,
     /// Prefer nodes in these zones
-    #[arg(long, value_name = "ZONE", requires = "name", conflicts_with = "file", value_delimiter = ',')]
+    #[arg(long, value_name = "ZONE", value_delimiter = ',')]
     prefer_zone: Vec<Zone>,
     /// How often to retry the workload after it fails by itself [default: 0]
-    #[arg(long, value_name = "N", requires = "name", conflicts_with = "file")]
+    #[arg(long, value_name = "N")]
     retries: Option<u32>,
     /// The expected run time, such as 6h; it allows the workload to start before gangs that are
     /// still waiting
-    #[arg(long, value_name = "TIME", requires = "name", conflicts_with = "file")]
+    #[arg(long, value_name = "TIME")]
     expected_duration: Option<Span>,
     /// The time between checkpoints, such as 30m; a preemption loses at most this much work
-    #[arg(long, value_name = "TIME", requires = "name", conflicts_with = "file")]
+    #[arg(long, value_name = "TIME")]
     checkpoint_interval: Option<Span>,
     /// Workloads of the same namespace that must succeed first
-    #[arg(long, value_name = "NAME", requires = "name", conflicts_with = "file", value_delimiter = ',')]
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
     depends_on: Vec<WorkloadName>,
     /// Fail the workload if its GPUs are idle for this long, such as 30m
-    #[arg(long, value_name = "TIME", requires = "name", conflicts_with = "file")]
+    #[arg(long, value_name = "TIME")]
     idle_timeout: Option<Span>,
     /// If the cluster is unreachable for this long, such as 5m, end the workload there and start it
     /// elsewhere
-    #[arg(long, value_name = "TIME", requires = "name", conflicts_with = "file")]
+    #[arg(long, value_name = "TIME")]
     failover_after: Option<Span>,
     /// Delete the record this long after the end, such as 7d [default: keep it]
-    #[arg(long, value_name = "TIME", requires = "name", conflicts_with = "file")]
+    #[arg(long, value_name = "TIME")]
     ttl_after_finished: Option<Span>,
     /// Run only in the cluster of this workload of the same namespace
-    #[arg(long, value_name = "NAME", requires = "name", conflicts_with = "file")]
+    #[arg(long, value_name = "NAME")]
     same_cluster_as: Option<WorkloadName>,
     /// Where members of a group run: none (no restriction) or nodes (each on its own node)
     /// [default: none]
-    #[arg(
-        long,
-        value_enum,
-        value_name = "SPREAD",
-        requires = "name",
-        conflicts_with = "file",
-        hide_possible_values = true
-    )]
+    #[arg(long, value_enum, value_name = "SPREAD", hide_possible_values = true)]
     spread: Option<SpreadArg>,
     /// The maximum price of all GPUs together per hour
-    #[arg(long, value_name = "MONEY", requires = "name", conflicts_with = "file")]
+    #[arg(long, value_name = "MONEY")]
     max_cost_per_hour: Option<Money>,
     /// In Kubernetes, restrict the pods to the chosen nodes
-    #[arg(long, requires = "name", conflicts_with = "file")]
+    #[arg(long)]
     pin: bool,
     /// Data that the workload reads, by name or URI; clusters with a copy are preferred
-    #[arg(long, value_name = "DATA", requires = "name", conflicts_with = "file", value_delimiter = ',')]
+    #[arg(long, value_name = "DATA", value_delimiter = ',')]
     data: Vec<DataKey>,
     /// Data that the workload reads, by name or URI; only clusters with a copy are used
-    #[arg(long, value_name = "DATA", requires = "name", conflicts_with = "file", value_delimiter = ',')]
+    #[arg(long, value_name = "DATA", value_delimiter = ',')]
     require_data: Vec<DataKey>,
     /// The program and its arguments
-    #[arg(last = true, value_name = "COMMAND", requires = "name", conflicts_with = "file")]
-    command: Vec<String>,
+    #[arg(last = true, value_name = "COMMAND")]
+    pub(super) command: Vec<String>,
 }
 
 /// A framework, as an argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum FrameworkArg {
+pub(super) enum FrameworkArg {
     /// Plain processes, which get their rank and the number of processes
     Batch,
     /// Processes that start one rank for each GPU: torchrun, Lightning or Accelerate
@@ -183,22 +162,10 @@ impl From<SpreadArg> for Spread {
     }
 }
 
-fn variable(text: &str) -> Result<(String, String), String> {
-    match text.split_once('=') {
-        Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
-        _ => Err("write NAME=VALUE".to_owned()),
-    }
-}
-
 impl Inline {
-    /// Returns the workload that the options describe, or `None` if they describe none.
-    pub fn workload(self, global: &Global) -> anyhow::Result<Option<WorkloadObject>> {
-        let Some(name) = self.name.clone() else { return Ok(None) };
-        if self.command.is_empty() {
-            return Err(
-                Failure::input("the command is missing: write it after `--`, such as `-- python train.py`").into()
-            );
-        }
+    /// Returns the workload that the options describe, with a name that the server completes.
+    pub fn workload(self, global: &Global) -> anyhow::Result<Entry> {
+        let name = NameArg::of_command(&self.command);
         let mut working_dir = self.working_dir.clone();
         make_absolute(&mut working_dir, &std::env::current_dir()?).map_err(Failure::input)?;
         let mut spec = WorkloadSpec {
@@ -219,7 +186,6 @@ impl Inline {
             },
             data: self.reads(),
             retries: RetrySpec { limit: self.retries.unwrap_or(0), ..RetrySpec::default() },
-            env: self.env.iter().cloned().collect::<BTreeMap<_, _>>(),
             working_dir,
             volumes: self.volume.clone(),
             depends_on: self.depends_on.iter().cloned().map(|workload| Dependency { workload }).collect(),
@@ -236,13 +202,15 @@ impl Inline {
         if !problems.is_empty() {
             return Err(Failure::Input(problems).into());
         }
-        Ok(Some(WorkloadObject {
+        let mut entry = Entry::from(WorkloadObject {
             api_version: API_VERSION.into(),
             kind: "Workload".into(),
-            metadata: Metadata::named(name, Some(global.namespace())),
+            metadata: Metadata::named(WorkloadName::new("job")?, Some(global.namespace())),
             spec,
             status: None,
-        }))
+        });
+        name.apply(&mut entry);
+        Ok(entry)
     }
 
     fn reads(&self) -> Vec<DataNeed> {

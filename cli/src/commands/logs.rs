@@ -1,10 +1,12 @@
 //! `tidewater logs`: prints or follows the log of a workload.
 
 use std::cell::{Cell, RefCell};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use protocol::ids::{WorkloadKey, WorkloadName};
+use protocol::resources::Span;
 use protocol::workload::IndexSet;
-use tidewater_client::{Client, ClientError};
+use tidewater_client::{Client, ClientError, LogWindow};
 
 use super::follow::{FirstAttempt, LogOptions, Sequel, TaskLogs};
 use super::key;
@@ -38,6 +40,15 @@ pub struct Args {
     /// Show only these tasks of an array, or indexes of a Job, such as 7 or 1,3,10-19
     #[arg(long, value_name = "INDEXES", value_parser = parse_indexes)]
     index: Option<IndexSet>,
+    /// Show only the last N lines of each member
+    #[arg(long, value_name = "N")]
+    tail: Option<u64>,
+    /// Show only the lines of this last period, such as 10m
+    #[arg(long, value_name = "TIME")]
+    since: Option<Span>,
+    /// Begin each line with its time
+    #[arg(long)]
+    timestamps: bool,
 }
 
 /// Runs the command.
@@ -48,7 +59,11 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
 
 async fn print(client: &Client, key: &WorkloadKey, args: Args, out: &Out) -> anyhow::Result<()> {
     let from = args.attempt.map_or(FirstAttempt::Last, FirstAttempt::Only);
-    let options = LogOptions { from, worker: args.worker, follow: args.follow };
+    let ago = |span: Span| {
+        SystemTime::now().checked_sub(Duration::from_millis(span.0)).map_or(UNIX_EPOCH, |at| at.max(UNIX_EPOCH))
+    };
+    let window = LogWindow { tail: args.tail, since: args.since.map(ago), timestamps: args.timestamps };
+    let options = LogOptions { from, worker: args.worker, follow: args.follow, window };
     let mut filter = LogFilter::for_stdout();
     let write = RefCell::new(|bytes: &[u8]| out.bytes(&filter.pass(bytes)));
     let mut tasks = TaskLogs { client, parent: key, options, out, write, ended: &Cell::new(0) };

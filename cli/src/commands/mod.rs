@@ -19,6 +19,7 @@ pub mod delete;
 pub mod describe;
 pub mod doctor;
 mod drain;
+pub mod enter;
 pub mod follow;
 pub mod forecast;
 pub mod forget;
@@ -39,11 +40,13 @@ pub mod restore;
 pub mod resume;
 pub mod retention;
 pub mod revoke;
+mod selection;
 pub mod submit;
 pub mod tasks;
 pub mod token;
 pub mod upgrade;
 pub mod wait;
+pub mod wait_for;
 pub mod whatif;
 pub mod why;
 
@@ -76,11 +79,20 @@ pub fn runtime(command: &Command) -> anyhow::Result<tokio::runtime::Runtime> {
 
 /// Runs a command with the limit of `--timeout`.
 pub async fn run(cli: Cli, out: Out) -> anyhow::Result<()> {
+    let awaits_workloads = matches!(cli.command, Command::Submit(_) | Command::Wait(_) | Command::Rerun(_));
+    let changes_workloads =
+        matches!(cli.command, Command::Cancel(_) | Command::Delete(_) | Command::Hold(_) | Command::Release(_));
+    if out.format == Format::Name && !(awaits_workloads || changes_workloads || matches!(cli.command, Command::Get(_)))
+    {
+        return Err(Failure::input("--output name is for commands that list or change workloads: use json here").into());
+    }
     let work = Box::pin(dispatch(cli.command, cli.global.clone(), out));
     match cli.global.timeout {
         None => work.await,
         Some(limit) => match tokio::time::timeout(Duration::from_millis(limit.0), work).await {
             Ok(done) => done,
+            Err(_) if awaits_workloads => Err(anyhow::Error::new(Failure::TimedOut(limit))
+                .context("stopped waiting, but what was submitted continues (--time-limit limits a job's run time)")),
             Err(_) => Err(Failure::TimedOut(limit).into()),
         },
     }
@@ -94,6 +106,11 @@ async fn dispatch(command: Command, global: Global, out: Out) -> anyhow::Result<
         Command::Why(args) => why::run(args, &global, &out).await,
         Command::Forecast(args) => forecast::run(args, &global, &out).await,
         Command::Logs(args) => logs::run(args, &global, &out).await,
+        Command::Wait(args) => wait_for::run(args, &global, &out).await,
+        Command::Shell(args) => Box::pin(enter::shell::run(*args, &global, &out)).await,
+        Command::Exec(args) => Box::pin(enter::exec::run(args, &global, &out)).await,
+        Command::Cp(args) => Box::pin(enter::copy::run(args, &global, &out)).await,
+        Command::PortForward(args) => Box::pin(enter::port_forward::run(args, &global, &out)).await,
         Command::Dashboard(args) => dashboard::run(args, &global, &out).await,
         Command::Hold(args) => hold::hold(args, &global, &out).await,
         Command::Release(args) => hold::release(args, &global, &out).await,
@@ -160,6 +177,7 @@ async fn each<N: Display, T>(
     for name in names {
         match progress::with_spinner("waiting for the server", act(name)).await {
             Ok(response) if out.for_people() => out.print(&format!("{kind}/{name} {}\n", done(response.as_ref())))?,
+            Ok(_) if out.format == Format::Name => out.print(&format!("{name}\n"))?,
             Ok(None) => {}
             Ok(Some(response)) => {
                 if out.format == Format::Yaml && printed {

@@ -6,6 +6,8 @@ use tidewater_client::Reply;
 
 use super::{each, key};
 use crate::args::Global;
+use crate::exit::Failure;
+use crate::render::workload::{is_terminal, phase_of};
 use crate::render::{Out, progress, restored};
 use crate::server::{PATIENCE_TO_CHANGE, PATIENCE_TO_READ, connect};
 
@@ -28,6 +30,16 @@ pub struct Args {
 pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
     if !args.names.is_empty() {
         let client = connect(global, PATIENCE_TO_CHANGE)?;
+        for name in &args.names {
+            // A request that fails here fails again below, where it does not stop the others.
+            if let Some(ended) = client.get(&key(name, global)).await.ok().filter(is_terminal) {
+                let phase = phase_of(&ended);
+                let text = format!(
+                    "{name} has ended ({phase}), so nothing was resumed: `tidewater rerun {name}` runs it again"
+                );
+                return Err(Failure::Workload(text).into());
+            }
+        }
         let resume = async |name: &WorkloadName| client.resume(&key(name, global)).await.map(Some);
         return each("workload", &args.names, out, resume, outcome).await;
     }

@@ -13,7 +13,7 @@ use protocol::workload::Controls;
 use tidewater_client::{Change, Client, Scope, default_namespace};
 use tokio::sync::Notify;
 
-use super::follow::{FirstAttempt, LogOptions, PrefixedLines, Sequel, TaskLogs};
+use super::follow::{FirstAttempt, LogOptions, Sequel, TaskLogs, named_lines};
 use crate::exit::Failure;
 use crate::manifest::Entry;
 use crate::render::log_text::LogFilter;
@@ -92,6 +92,21 @@ pub async fn until_ended(
     }
 }
 
+/// Waits until a workload runs, or has succeeded already.
+pub async fn until_running(client: &Client, key: &WorkloadKey, out: &Out) -> anyhow::Result<()> {
+    let lines = StatusLines::new(std::slice::from_ref(key));
+    let runs = |object: &WorkloadObject| {
+        lines.show(key, object, out);
+        phase_of(object) == "Running"
+    };
+    let object = client.wait_until(key, runs).await;
+    lines.clear();
+    match object? {
+        object if is_terminal(&object) => Ok(result_of(&object).map_err(Failure::Workload)?),
+        _ => Ok(()),
+    }
+}
+
 /// The result of each workload, with an error for those that did not succeed.
 type Results = BTreeMap<WorkloadKey, Result<(), String>>;
 
@@ -156,9 +171,9 @@ async fn show_logs(
     out: &Out,
 ) -> anyhow::Result<()> {
     let mut filter = LogFilter::for_stdout();
-    let mut named = PrefixedLines::new(prefixed.then_some(&key.name));
+    let mut named = named_lines(prefixed.then_some(&key.name));
     let mut write = |bytes: &[u8]| lines.above(|| out.bytes(&named.pass(&filter.pass(bytes))));
-    let options = LogOptions { from: FirstAttempt::First, worker: None, follow: true };
+    let options = LogOptions { from: FirstAttempt::First, worker: None, follow: true, window: Default::default() };
     let shown = match options.read(client, key, &mut write).await {
         Ok(Sequel::Tasks) => TaskLogs { client, parent: key, options, out, write: write.into(), ended }.all().await,
         other => other.map(drop),

@@ -6,6 +6,8 @@ use std::io::IsTerminal;
 
 /// The maximum length of an escape sequence for colours.
 const LONGEST: usize = 40;
+/// Erases from the cursor to the end of the line.
+const ERASE_LINE: &[u8] = b"\x1b[K";
 
 /// Filters a log that arrives in parts.
 #[derive(Debug, Default)]
@@ -14,12 +16,14 @@ pub struct LogFilter {
     is_off: bool,
     /// The beginning of an escape sequence, or of a character, at the end of the last part.
     begun: Vec<u8>,
+    /// True after a carriage return.
+    has_returned: bool,
 }
 
 impl LogFilter {
     /// Creates the filter for stdout.
     pub fn for_stdout() -> Self {
-        Self { is_off: !std::io::stdout().is_terminal(), begun: vec![] }
+        Self { is_off: !std::io::stdout().is_terminal(), ..Self::default() }
     }
 
     /// Returns the next part of the log as it may be printed.
@@ -35,6 +39,10 @@ impl LogFilter {
                 self.begun = rest.to_vec();
                 break;
             };
+            // The next line may be another member's, and shorter than the progress bar that it replaces.
+            if std::mem::replace(&mut self.has_returned, rest[0] == b'\r') && !matches!(rest[0], b'\n' | b'\r') {
+                passed.extend_from_slice(ERASE_LINE);
+            }
             match hidden {
                 Some(code) => passed.extend_from_slice(format!("\\x{code:02x}").as_bytes()),
                 None => passed.extend_from_slice(&rest[..length]),

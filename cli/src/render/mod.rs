@@ -91,6 +91,7 @@ impl Out {
         match self.format {
             Format::Json => self.print(&json(object)?),
             Format::Yaml => self.print(&yaml(object)?),
+            Format::Name => self.print(&names(&serde_json::to_value(object)?)),
             Format::Table | Format::Wide => self.print(&people()),
         }
     }
@@ -131,6 +132,13 @@ impl Out {
         let style = if self.colour { Style::new().bold() } else { Style::new() };
         format!("{style}{text}{style:#}")
     }
+}
+
+/// Returns the name of an object, or those of a list's items, each on a line.
+fn names(object: &serde_json::Value) -> String {
+    let items = object["items"].as_array().map_or(std::slice::from_ref(object), Vec::as_slice);
+    let names = items.iter().filter_map(|item| item["metadata"]["name"].as_str().or(item["name"].as_str()));
+    names.flat_map(|name| [name, "\n"]).collect()
 }
 
 fn json<T: Serialize>(object: &T) -> anyhow::Result<String> {

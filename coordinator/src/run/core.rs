@@ -224,8 +224,8 @@ impl Core {
             }
             Request::Logs { question, chunks } => {
                 let link = self.link_of(&question.cluster);
-                let request =
-                    LogRequest { attempt: question.attempt, follow: question.follow, worker: question.worker };
+                let crate::handle::LogQuery { attempt, follow, worker, timestamps, .. } = question;
+                let request = LogRequest { attempt, follow, worker, timestamps };
                 self.spawner.spawn(async move {
                     match link {
                         Some(link) => read_log(link, request, chunks).await,

@@ -39,10 +39,10 @@ rules:
   - apiGroups: [""]
     resources: [pods/log]
     verbs: [get]
-  # Web pages of attempts: Ray's dashboard and Spark's UI. API servers before 1.35 require only
-  # `get`, later ones both.
+  # Users' commands, forwarded ports and dashboards. The policy tidewater-agent-entry confines the first two
+  # to namespaces of jobs. For a WebSocket, API servers before 1.35 require only `get`, later ones both.
   - apiGroups: [""]
-    resources: [pods/portforward]
+    resources: [pods/attach, pods/exec, pods/portforward]
     verbs: [create, get]
   - apiGroups: [""]
     resources: [services, configmaps]

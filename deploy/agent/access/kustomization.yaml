@@ -6,6 +6,7 @@ namespace: tidewater
 resources:
   - account.yaml
   - cluster.yaml
+  - entry.yaml
   - job-accounts.yaml
   - namespace.yaml
   - pods.yaml

@@ -323,7 +323,7 @@ pub fn coordinator_messages() -> Vec<(&'static str, CoordinatorMessage)> {
 }
 
 pub fn openings() -> Vec<(&'static str, Opening)> {
-    let log = |follow, worker| Opening::Log(LogRequest { attempt: attempt(), follow, worker });
+    let log = |follow, worker| Opening::Log(LogRequest { attempt: attempt(), follow, worker, timestamps: false });
     vec![
         ("log that is followed", log(true, None)),
         ("log of a worker", log(false, Some(3))),

@@ -182,8 +182,13 @@ impl JobLogReader {
         let prefix = self.group.as_ref().map(|group| format!("{group}-{worker}"));
         let reader = PodLogReader { api: self.api.clone(), mode: self.mode, prefix, chunks: self.chunks.clone() };
         let follow = self.mode != ReadMode::Now && !run.is_previous && !has_ended(pod);
-        let parameters =
-            LogParams { follow, previous: run.is_previous, container: Some(run.container), ..LogParams::default() };
+        let parameters = LogParams {
+            follow,
+            previous: run.is_previous,
+            container: Some(run.container),
+            timestamps: true,
+            ..LogParams::default()
+        };
         let earlier = self.latest.remove(&worker);
         let name = name_of(pod).to_owned();
         let pods = self.pods.clone();
@@ -199,7 +204,7 @@ impl JobLogReader {
             {
                 // A try on a lost node must not hide the later ones.
                 let note = format!("[the log of pod {name} could not be read: {error}]\n");
-                let _ = reader.chunks.send(Ok(reader.with_prefix(note.as_bytes(), true))).await;
+                let _ = reader.chunks.send(Ok(reader.lines().pass(note.as_bytes()).into())).await;
             }
         });
         // A stream that is followed may never end, and has had its turn by the time of the next try.

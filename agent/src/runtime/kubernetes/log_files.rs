@@ -27,17 +27,22 @@ impl LogFiles {
         Self { folder, retention }
     }
 
-    /// Returns the file for the complete log of an attempt.
+    /// Returns the file for the complete log of an attempt. Its lines begin with their times.
     pub(super) fn path(&self, attempt: AttemptId) -> Option<PathBuf> {
-        Some(self.folder.as_ref()?.join(format!("{attempt}.log")))
+        Some(self.folder.as_ref()?.join(format!("{attempt}.timed.log")))
     }
 
     /// Opens the log of an attempt, or the part of it that is copied so far.
     pub(super) async fn open(&self, attempt: AttemptId) -> Result<KubernetesLog, LogError> {
         let path = self.path(attempt).ok_or(LogError::Unknown)?;
-        for path in [path.clone(), unfinished(&path)] {
+        let untimed = untimed(&path, attempt);
+        let paths =
+            [(path.clone(), true), (untimed.clone(), false), (unfinished(&path), true), (unfinished(&untimed), false)];
+        for (path, has_times) in paths {
             match File::open(&path).await {
-                Ok(file) => return Ok(stream(file)),
+                Ok(file) if has_times => return Ok(stream(file)),
+                // What looks like a time there is the program's own output.
+                Ok(file) => return Ok(stream(file).with_times()),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(LogError::File { path: path.display().to_string(), cause: error }),
             }
@@ -48,7 +53,7 @@ impl LogFiles {
     /// Returns whether the log of an attempt was copied to its end.
     pub(super) async fn is_complete(&self, attempt: AttemptId) -> bool {
         let Some(path) = self.path(attempt) else { return false };
-        fs::try_exists(path).await.unwrap_or(false)
+        fs::try_exists(untimed(&path, attempt)).await.unwrap_or(false) || fs::try_exists(path).await.unwrap_or(false)
     }
 
     /// Deletes files that are older than the retention time.
@@ -66,6 +71,11 @@ impl LogFiles {
         }
         Ok(())
     }
+}
+
+/// Returns the file in which releases before 0.3.0 kept a log, without times.
+fn untimed(path: &Path, attempt: AttemptId) -> PathBuf {
+    path.with_file_name(format!("{attempt}.log"))
 }
 
 /// Returns the file into which a log is copied until it is complete.

@@ -10,6 +10,7 @@ use kube::Api;
 use kube::api::LogParams;
 use protocol::control::GroupPlacement;
 use protocol::ids::{AttemptId, GroupName};
+use protocol::log_lines::{LineFilter, LinePrefix, TimeRule};
 use protocol::workload::is_fixed;
 use tokio::sync::mpsc;
 
@@ -28,8 +29,6 @@ const INDEX: &str = "batch.kubernetes.io/job-completion-index";
 const RAY_CLUSTER: &str = "ray.io/cluster";
 /// How often a pod that has not started is checked.
 const START_INTERVAL: Duration = Duration::from_secs(1);
-/// The longest line that is not split.
-const MAX_LINE: usize = 64 * 1024;
 
 /// Why a log cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -85,6 +84,8 @@ pub(super) enum LogSource<'a> {
 /// name before it.
 pub struct KubernetesLog {
     chunks: mpsc::Receiver<std::io::Result<Bytes>>,
+    /// Removes the times with which kubelets begin each line, unless they are wanted.
+    without_times: Option<LineFilter<TimeRule>>,
     /// Closed once the log of every pod is open or can't be opened. Nothing is sent.
     opening: Option<mpsc::Receiver<()>>,
     /// True if a member of the gang had not ended as the log was opened.
@@ -97,7 +98,8 @@ impl KubernetesLog {
     /// Creates a log from chunks. It ends with the last sender.
     pub(super) fn channel() -> (mpsc::Sender<std::io::Result<Bytes>>, Self) {
         let (sender, chunks) = mpsc::channel(QUEUE);
-        (sender, Self { chunks, opening: None, members_run: false, submitter_runs: false })
+        let without_times = Some(LineFilter::new(TimeRule::new(None, false)));
+        (sender, Self { chunks, without_times, opening: None, members_run: false, submitter_runs: false })
     }
 
     /// Opens the log of an attempt's pods. Without a namespace the API server searches all of them.
@@ -154,7 +156,17 @@ impl KubernetesLog {
 
     /// Returns the next chunk, or `None` at the end.
     pub async fn next(&mut self) -> Option<std::io::Result<Bytes>> {
-        self.chunks.recv().await
+        let chunk = self.chunks.recv().await;
+        let Some(filter) = &mut self.without_times else { return chunk };
+        match chunk {
+            Some(chunk) => Some(chunk.map(|chunk| filter.pass(&chunk).into())),
+            None => Some(filter.finish()).filter(|rest| !rest.is_empty()).map(|rest| Ok(rest.into())),
+        }
+    }
+
+    /// Lets each line begin with its time, if it has one.
+    pub fn with_times(self) -> Self {
+        Self { without_times: None, ..self }
     }
 }
 
@@ -282,7 +294,7 @@ impl PodLogReader {
             return;
         }
         let container = pod.spec.as_ref().and_then(|spec| spec.containers.first()).map(|c| c.name.clone());
-        let parameters = LogParams { follow, container, ..LogParams::default() };
+        let parameters = LogParams { follow, container, timestamps: true, ..LogParams::default() };
         if let Err(error) = self.read(&pods, name, &parameters, open).await {
             let _ = self.chunks.send(Err(error)).await;
         }
@@ -320,46 +332,24 @@ impl PodLogReader {
 
     async fn copy(&self, stream: impl AsyncBufRead) -> std::io::Result<()> {
         futures_util::pin_mut!(stream);
-        let mut line = Vec::new();
+        let mut lines = self.lines();
         loop {
             let chunk = tokio::select! {
                 chunk = stream.fill_buf() => chunk?,
                 // Nobody reads the log any more.
                 () = self.chunks.closed() => return Ok(()),
             };
-            let (taken, is_last) = (chunk.len(), chunk.is_empty());
-            line.extend_from_slice(chunk);
-            stream.as_mut().consume_unpin(taken);
-            let complete = match (&self.prefix, is_last) {
-                (_, true) | (None, _) => line.len(),
-                (Some(_), false) => match line.iter().rposition(|c| *c == b'\n') {
-                    Some(end) => end + 1,
-                    None if line.len() >= MAX_LINE => line.len(),
-                    None => continue,
-                },
-            };
-            let ready: Vec<u8> = line.drain(..complete).collect();
-            if !ready.is_empty() && self.chunks.send(Ok(self.with_prefix(&ready, is_last))).await.is_err() {
-                return Ok(());
-            }
-            if is_last {
+            let length = chunk.len();
+            let ready = if length == 0 { lines.end_line() } else { lines.pass(chunk) };
+            stream.as_mut().consume_unpin(length);
+            if (!ready.is_empty() && self.chunks.send(Ok(ready.into())).await.is_err()) || length == 0 {
                 return Ok(());
             }
         }
     }
 
-    /// Puts the prefix before each line.
-    pub(super) fn with_prefix(&self, lines: &[u8], is_last: bool) -> Bytes {
-        let Some(prefix) = &self.prefix else { return Bytes::copy_from_slice(lines) };
-        let mut out = Vec::with_capacity(lines.len() + prefix.len() + 4);
-        for line in lines.split_inclusive(|c| *c == b'\n') {
-            out.extend_from_slice(format!("{prefix} | ").as_bytes());
-            out.extend_from_slice(line);
-        }
-        if is_last && !out.ends_with(b"\n") {
-            out.push(b'\n');
-        }
-        out.into()
+    pub(super) fn lines(&self) -> LinePrefix {
+        LinePrefix::of_member(self.prefix.as_deref(), true, self.mode == ReadMode::Follow)
     }
 }
 

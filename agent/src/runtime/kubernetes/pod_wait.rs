@@ -162,7 +162,7 @@ fn for_error(pod: &Pod, node: &str) -> Option<PodWait> {
     } else if message.contains("no space left on device") {
         // Another node may have room. The image may also be too large for any, so this is no defect of the node.
         Blame::Node(node.to_owned(), IncidentKind::Disruption)
-    } else if [GUARD_CONTAINER, CODE_CONTAINER].contains(&container) {
+    } else if [GUARD_CONTAINER, CODE_CONTAINER].contains(&container.as_str()) {
         // The guard's image comes from the agent's settings, not from the workload.
         Blame::Class(FailureClass::Infrastructure)
     } else {

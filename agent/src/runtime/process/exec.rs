@@ -16,8 +16,8 @@ use protocol::tunnel::{
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use rustix::pty::{OpenptFlags, openpt, ptsname, unlockpt};
 use rustix::termios::{Winsize, tcsetwinsize};
-use tokio::io::unix::AsyncFd;
-use tokio::io::{AsyncReadExt, DuplexStream, Interest};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+use tokio::net::unix::pipe::{Receiver, Sender};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
@@ -56,8 +56,7 @@ pub(super) async fn open(record: GuardRecord, member: Option<String>, stream: St
     let request = CommandRequest { member, argv: stream.command.clone(), tty: stream.tty };
     let started = async {
         let (theirs, ours) = if stream.tty { terminal()? } else { pipes()? };
-        let [input, output, errors] = ours.map(|end| end.map(watch).transpose());
-        let ends = Ends { input: input?, output: output?, errors: errors? };
+        let ends = Ends::of(ours)?;
         let guard = blocking(move || send(record.dir(), &request, &theirs)).await?;
         io::Result::Ok((ends, tokio::net::UnixStream::from_std(guard)?))
     };
@@ -71,15 +70,25 @@ pub(super) async fn open(record: GuardRecord, member: Option<String>, stream: St
     Ok(page)
 }
 
-type End = AsyncFd<OwnedFd>;
 /// The three standard descriptors of a command, and their other ends.
 type Descriptors = ([OwnedFd; 3], [Option<OwnedFd>; 3]);
 
 /// The agent's ends of a command's descriptors. Each is `None` once it is closed.
 struct Ends {
-    input: Option<End>,
-    output: Option<End>,
-    errors: Option<End>,
+    input: Option<Sender>,
+    output: Option<Receiver>,
+    errors: Option<Receiver>,
+}
+
+impl Ends {
+    fn of(descriptors: [Option<OwnedFd>; 3]) -> io::Result<Self> {
+        descriptors.iter().flatten().try_for_each(|end| rustix::io::ioctl_fionbio(end, true))?;
+        // The check would refuse a terminal, which is read and written like a pipe.
+        let reader = |end: Option<OwnedFd>| end.map(Receiver::from_owned_fd_unchecked).transpose();
+        let [input, output, errors] = descriptors;
+        let input = input.map(Sender::from_owned_fd_unchecked).transpose()?;
+        Ok(Self { input, output: reader(output)?, errors: reader(errors)? })
+    }
 }
 
 fn pipes() -> io::Result<Descriptors> {
@@ -96,11 +105,6 @@ fn terminal() -> io::Result<Descriptors> {
     let flags = rustix::fs::OFlags::RDWR | rustix::fs::OFlags::NOCTTY | rustix::fs::OFlags::CLOEXEC;
     let slave = rustix::fs::open(ptsname(&master, vec![])?, flags, rustix::fs::Mode::empty())?;
     Ok(([slave.try_clone()?, slave.try_clone()?, slave], [Some(master.try_clone()?), Some(master), None]))
-}
-
-fn watch(end: OwnedFd) -> io::Result<End> {
-    rustix::io::ioctl_fionbio(&end, true)?;
-    AsyncFd::new(end)
 }
 
 /// Sends a request to the guard in this folder. Blocks.
@@ -130,10 +134,10 @@ async fn serve(bytes: DuplexStream, stream: Stream, mut ends: Ends, guard: tokio
             if !(message.is_binary() || message.is_text()) {
                 continue;
             }
-            match (&message.into_data()[..], &input) {
-                ([STDIN, data @ ..], Some(end)) if stream.stdin => drop(write_all(end, data).await),
+            match (&message.into_data()[..], &mut input) {
+                ([STDIN, data @ ..], Some(end)) if stream.stdin => drop(end.write_all(data).await),
                 // A terminal has no end of file, only the key for it.
-                ([CLOSE, STDIN], Some(end)) if stream.tty => drop(write_all(end, b"\x04").await),
+                ([CLOSE, STDIN], Some(end)) if stream.tty => drop(end.write_all(b"\x04").await),
                 ([CLOSE, STDIN], _) => input = None,
                 ([RESIZE, size @ ..], Some(end)) => resize(end, size),
                 _ => {}
@@ -172,7 +176,7 @@ async fn transmit<S: Sink<Message> + Unpin>(
         send(channel, &data).await?;
     }
     for (channel, end) in [(STDOUT, output), (STDERR, errors)] {
-        let rest = std::iter::from_fn(|| read_now(end.as_ref()?.get_ref()).ok().filter(|data| !data.is_empty()));
+        let rest = std::iter::from_fn(|| read_now(end.as_ref()?).ok().filter(|data| !data.is_empty()));
         let mut total = 0;
         for data in rest {
             send(channel, &data).await?;
@@ -192,10 +196,11 @@ async fn transmit<S: Sink<Message> + Unpin>(
 }
 
 /// Returns the next output. Never returns once the descriptor is closed.
-async fn read(end: &mut Option<End>) -> Vec<u8> {
+async fn read(end: &mut Option<Receiver>) -> Vec<u8> {
     if let Some(open) = end {
-        match open.async_io(Interest::READABLE, read_now).await {
-            Ok(data) if !data.is_empty() => return data,
+        let mut data = Vec::with_capacity(CHUNK);
+        match open.read_buf(&mut data).await {
+            Ok(1..) => return data,
             // A terminal without processes fails instead of ending.
             _ => *end = None,
         }
@@ -203,20 +208,14 @@ async fn read(end: &mut Option<End>) -> Vec<u8> {
     std::future::pending().await
 }
 
-fn read_now(end: &OwnedFd) -> io::Result<Vec<u8>> {
+/// Reads what is there, even if the runtime has not noticed it yet.
+fn read_now(end: &Receiver) -> io::Result<Vec<u8>> {
     let mut data = Vec::with_capacity(CHUNK);
     rustix::io::read(end, rustix::buffer::spare_capacity(&mut data))?;
     Ok(data)
 }
 
-async fn write_all(end: &End, mut data: &[u8]) -> io::Result<()> {
-    while !data.is_empty() {
-        data = &data[end.async_io(Interest::WRITABLE, |end| Ok(rustix::io::write(end, data)?)).await?..];
-    }
-    Ok(())
-}
-
-fn resize(end: &End, size: &[u8]) {
+fn resize(end: &Sender, size: &[u8]) {
     if let Ok(TerminalSize { width, height }) = serde_json::from_slice(size) {
         // It fails if the command has no terminal.
         let _ = tcsetwinsize(end, Winsize { ws_col: width, ws_row: height, ws_xpixel: 0, ws_ypixel: 0 });

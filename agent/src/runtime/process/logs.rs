@@ -7,11 +7,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
+use protocol::log_lines::LinePrefix;
 use tokio::fs::File;
 use tokio::io::AsyncReadExt;
 
 use super::AttemptOrder;
 use crate::guard::log_file::open_log;
+use crate::guard::log_times::LineTimes;
 use crate::guard::record::GuardRecord;
 use crate::runtime::members;
 
@@ -120,6 +122,7 @@ pub struct LogStream {
     ready: VecDeque<Bytes>,
     /// True if each line has a prefix.
     named: bool,
+    has_times: bool,
     /// True if everything was read and only `ready` is left.
     done: bool,
 }
@@ -127,8 +130,8 @@ pub struct LogStream {
 struct OpenLog {
     member: String,
     file: File,
-    /// The start of a line that is not complete yet.
-    partial: Vec<u8>,
+    times: Option<LineTimes>,
+    lines: LinePrefix,
 }
 
 impl LogStream {
@@ -153,8 +156,14 @@ impl LogStream {
             follow,
             open: vec![],
             ready: VecDeque::new(),
+            has_times: false,
             done: false,
         })
+    }
+
+    /// Lets each line begin with its time, if that is known.
+    pub fn with_times(self) -> Self {
+        Self { has_times: true, ..self }
     }
 
     /// Returns the next piece, or `None` at the end. The call may only be cancelled between pieces.
@@ -183,16 +192,17 @@ impl LogStream {
         // the end.
         let last = !self.follow || self.is_final()?;
         self.open_new().await?;
+        let mut has_read = false;
         for reading in &mut self.open {
-            reading.read(self.named, &mut self.ready).await?;
+            has_read |= reading.read(&mut self.ready).await?;
         }
-        if !self.ready.is_empty() {
+        if has_read {
             return Ok(true);
         }
         if last {
             self.done = true;
             for reading in &mut self.open {
-                reading.end(&mut self.ready);
+                self.ready.extend(Some(reading.lines.end_line()).filter(|line| !line.is_empty()).map(Bytes::from));
             }
             return Ok(!self.ready.is_empty());
         }
@@ -214,8 +224,11 @@ impl LogStream {
         for found in files {
             let wanted = self.member.as_ref().map_or(found.primary, |member| *member == found.member);
             if wanted && !self.open.iter().any(|reading| reading.member == found.member) {
-                let file = File::from_std(open_log(&self.record.path("logs"), &found.path)?);
-                self.open.push(OpenLog { member: found.member, file, partial: vec![] });
+                let folder = self.record.path("logs");
+                let file = File::from_std(open_log(&folder, &found.path)?);
+                let times = self.has_times.then(|| LineTimes::open(&folder, &found.path)).flatten();
+                let lines = LinePrefix::of_member(self.named.then_some(&found.member), times.is_some(), self.follow);
+                self.open.push(OpenLog { member: found.member, file, times, lines });
             }
         }
         Ok(())
@@ -223,41 +236,14 @@ impl LogStream {
 }
 
 impl OpenLog {
-    async fn read(&mut self, named: bool, ready: &mut VecDeque<Bytes>) -> io::Result<()> {
+    /// Returns false if there was nothing new.
+    async fn read(&mut self, ready: &mut VecDeque<Bytes>) -> io::Result<bool> {
         let mut piece = Vec::with_capacity(CHUNK_BYTES);
-        (&mut self.file).take(CHUNK_BYTES as u64).read_to_end(&mut piece).await?;
-        if piece.is_empty() {
-            return Ok(());
+        let length = (&mut self.file).take(CHUNK_BYTES as u64).read_to_end(&mut piece).await?;
+        if let Some(times) = self.times.as_mut().filter(|_| length > 0) {
+            piece = times.add(&piece)?;
         }
-        if !named {
-            ready.push_back(piece.into());
-            return Ok(());
-        }
-        let mut out = Vec::with_capacity(piece.len() * 2);
-        for part in piece.split_inclusive(|c| *c == b'\n') {
-            self.partial.extend_from_slice(part);
-            if part.ends_with(b"\n") {
-                self.flush(&mut out);
-            }
-        }
-        if !out.is_empty() {
-            ready.push_back(out.into());
-        }
-        Ok(())
-    }
-
-    fn flush(&mut self, out: &mut Vec<u8>) {
-        out.extend_from_slice(format!("{} | ", self.member).as_bytes());
-        out.append(&mut self.partial);
-    }
-
-    /// Completes a last line that has no line break.
-    fn end(&mut self, ready: &mut VecDeque<Bytes>) {
-        if !self.partial.is_empty() {
-            let mut out = Vec::new();
-            self.flush(&mut out);
-            out.push(b'\n');
-            ready.push_back(out.into());
-        }
+        ready.extend(Some(self.lines.pass(&piece)).filter(|lines| !lines.is_empty()).map(Bytes::from));
+        Ok(length > 0)
     }
 }

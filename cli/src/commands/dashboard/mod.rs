@@ -6,15 +6,15 @@ mod forward;
 mod state;
 
 use std::net::Ipv4Addr;
-use std::str::FromStr;
 use std::time::Duration;
 
-use protocol::ids::{BadName, Namespace, WorkloadKey, WorkloadName};
+use protocol::ids::WorkloadKey;
 use tidewater_client::{Client, DashboardConnection};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-use super::key;
+pub(super) use self::state::may_come_back;
+use super::enter::WorkloadArg;
 use crate::args::Global;
 use crate::exit::Failure;
 use crate::render::{Out, progress};
@@ -37,37 +37,6 @@ pub struct Args {
     /// The local port on 127.0.0.1; 0 chooses a free one
     #[arg(long, default_value_t = 0)]
     port: u16,
-}
-
-/// A workload, with an optional namespace.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct WorkloadArg {
-    namespace: Option<Namespace>,
-    name: WorkloadName,
-}
-
-impl FromStr for WorkloadArg {
-    type Err = BadName;
-    fn from_str(text: &str) -> Result<Self, BadName> {
-        let (namespace, name) = match text.split_once('/') {
-            Some((namespace, name)) => (Some(namespace.parse()?), name),
-            None => (None, text),
-        };
-        Ok(Self { namespace, name: name.parse()? })
-    }
-}
-
-impl WorkloadArg {
-    fn key(&self, global: &Global) -> Result<WorkloadKey, Failure> {
-        match (&self.namespace, &global.namespace) {
-            (Some(namespace), Some(other)) if namespace != other => Err(Failure::input(format!(
-                "{namespace}/{} is in namespace {namespace}, but --namespace is {other}: leave one of them out",
-                self.name
-            ))),
-            (Some(namespace), _) => Ok(WorkloadKey { namespace: namespace.clone(), name: self.name.clone() }),
-            (None, _) => Ok(key(&self.name, global)),
-        }
-    }
 }
 
 /// Runs the command.

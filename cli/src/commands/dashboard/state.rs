@@ -99,7 +99,7 @@ pub(super) async fn until_ended(client: &Client, key: &WorkloadKey, attempt: u32
 }
 
 /// Returns true if the server may respond again later.
-fn may_come_back(error: &ClientError) -> bool {
+pub fn may_come_back(error: &ClientError) -> bool {
     match error {
         ClientError::Unreachable { .. } => true,
         ClientError::Refused { status, .. } => status.code == 503,

@@ -1,7 +1,6 @@
 //! Following the log of a workload across lost connections and several attempts, without repeating
 //! output.
 
-mod lines;
 mod observed;
 mod tasks;
 
@@ -9,12 +8,12 @@ use std::time::Duration;
 
 use protocol::api::WorkloadObject;
 use protocol::ids::WorkloadKey;
-use tidewater_client::{Change, Changes, Client, ClientError, LogQuery, Scope};
+use protocol::log_lines::LinePrefix;
+use tidewater_client::{Change, Changes, Client, ClientError, LogQuery, LogWindow, Scope};
 
 use crate::exit::Failure;
 use crate::render::progress;
 use crate::render::workload::{is_terminal, tasks_of};
-pub use lines::PrefixedLines;
 use observed::SeenLog;
 pub use tasks::TaskLogs;
 
@@ -53,6 +52,12 @@ pub struct LogOptions {
     pub worker: Option<u32>,
     /// Without it, only one attempt is read, as far as it has got.
     pub follow: bool,
+    pub window: LogWindow,
+}
+
+/// Lets lines begin with `[name] `, if there is a name.
+pub fn named_lines(name: Option<impl std::fmt::Display>) -> LinePrefix {
+    LinePrefix::new(name.map(|name| format!("[{name}] ")).unwrap_or_default())
 }
 
 impl LogOptions {
@@ -64,10 +69,10 @@ impl LogOptions {
         mut write: impl FnMut(&[u8]) -> anyhow::Result<()>,
     ) -> anyhow::Result<Sequel> {
         if self.follow {
-            return logs(client, key, self.from, self.worker, write).await;
+            return logs(client, key, self, write).await;
         }
         let attempt = if let FirstAttempt::Only(number) = self.from { Some(number) } else { None };
-        let log = client.logs(key, LogQuery { attempt, worker: self.worker, follow: false });
+        let log = client.logs_within(key, LogQuery { attempt, worker: self.worker, follow: false }, self.window);
         let mut bytes = progress::with_spinner("waiting for the server", log).await?;
         while let Some(chunk) = bytes.next().await? {
             write(&chunk)?;
@@ -81,8 +86,7 @@ impl LogOptions {
 async fn logs(
     client: &Client,
     key: &WorkloadKey,
-    from: FirstAttempt,
-    worker: Option<u32>,
+    LogOptions { from, worker, mut window, .. }: LogOptions,
     mut write: impl FnMut(&[u8]) -> anyhow::Result<()>,
 ) -> anyhow::Result<Sequel> {
     // This reports a missing workload at once. The watch would wait for it forever.
@@ -95,6 +99,8 @@ async fn logs(
         FirstAttempt::Only(n) => n,
     };
     loop {
+        // All lines of an attempt that begins later are new.
+        window.tail = window.tail.filter(|_| has_begun(&object, attempt));
         // An attempt has no log before it runs, and its cluster would return an error instead of
         // waiting.
         while !has_begun(&object, attempt) {
@@ -113,7 +119,8 @@ async fn logs(
             }
             object = next(&mut changes, key).await?;
         }
-        follow_attempt(client, key, (attempt, worker), &mut write).await?;
+        follow_attempt(client, key, (attempt, worker), window, &mut write).await?;
+        window.tail = None;
         if matches!(from, FirstAttempt::Only(_)) {
             return Ok(Sequel::Nothing);
         }
@@ -174,19 +181,23 @@ async fn follow_attempt(
     client: &Client,
     key: &WorkloadKey,
     (attempt, worker): (u32, Option<u32>),
+    mut window: LogWindow,
     write: &mut impl FnMut(&[u8]) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let (mut seen, mut pause) = (SeenLog::default(), FIRST_PAUSE);
     loop {
-        let mut stream = match client.logs(key, LogQuery { attempt: Some(attempt), worker, follow: true }).await {
-            Ok(stream) => Some(stream),
-            // The log of a worker disappears with the worker, shortly before its attempt has ended.
-            Err(ClientError::Refused { .. }) if !seen.is_empty() && has_ended(client, key, attempt).await? => {
-                return Ok(());
-            }
-            Err(ClientError::Refused { .. }) if !seen.is_empty() => None,
-            Err(error) => return Err(error.into()),
-        };
+        let mut stream =
+            match client.logs_within(key, LogQuery { attempt: Some(attempt), worker, follow: true }, window).await {
+                Ok(stream) => Some(stream),
+                // The log of a worker disappears with the worker, shortly before its attempt has ended.
+                Err(ClientError::Refused { .. }) if !seen.is_empty() && has_ended(client, key, attempt).await? => {
+                    return Ok(());
+                }
+                Err(ClientError::Refused { .. }) if !seen.is_empty() => None,
+                Err(error) => return Err(error.into()),
+            };
+        // The tail would be another one next time, and lines before it would be lost.
+        window.tail = None;
         seen.rewind();
         while let Some(stream) = &mut stream {
             match stream.next().await {

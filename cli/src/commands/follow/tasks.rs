@@ -9,7 +9,7 @@ use protocol::ids::WorkloadKey;
 use protocol::workload::IndexSet;
 use tidewater_client::{Client, ClientError, TaskQuery};
 
-use super::{FirstAttempt, LogOptions, PrefixedLines, Sequel};
+use super::{FirstAttempt, LogOptions, Sequel, named_lines};
 use crate::commands::tasks::{find, no_index};
 use crate::exit::Failure;
 use crate::render::Out;
@@ -82,7 +82,7 @@ impl<W: FnMut(&[u8]) -> anyhow::Result<()>> TaskLogs<'_, W> {
         let at_once = if self.options.follow { MAX_FOLLOWED } else { 1 };
         let show = |source: Source| async move {
             let (Source::Task(TaskSummary { index, .. }) | Source::InJob(index)) = source;
-            let mut lines = PrefixedLines::new(Some(index));
+            let mut lines = named_lines(Some(index));
             let result = self.one(source, |bytes| self.write.borrow_mut()(&lines.pass(bytes))).await;
             self.write.borrow_mut()(&lines.end_line())?;
             self.ended.set(self.ended.get() + 1);

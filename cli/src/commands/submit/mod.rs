@@ -3,7 +3,8 @@
 //! workload twice.
 
 pub(super) mod code;
-mod overrides;
+pub(super) mod name;
+pub(super) mod overrides;
 mod send;
 
 use std::collections::BTreeSet;
@@ -26,7 +27,7 @@ use send::OnRejection;
 /// Arguments of `tidewater submit`.
 #[derive(Debug, clap::Args)]
 #[command(
-    override_usage = "tidewater submit -f FILE... [OPTIONS]\n       tidewater submit --name NAME [OPTIONS] -- COMMAND...",
+    override_usage = "tidewater submit -f FILE... [OPTIONS]\n       tidewater submit [OPTIONS] -- COMMAND...",
     after_help = "\
 The commands of a manifest run in its spec.workingDir. The default is the directory of the manifest (for standard input: the current \
 directory), and relative paths start there. It is sent as an absolute path, because the process runtime shares the submitter's files.
@@ -36,6 +37,8 @@ A file may have Workloads, CronJobs, ScheduledSparkApplications and objects of t
 Examples:
   tidewater submit -f train.yaml --wait
   tidewater submit -f a.yaml -f b.yaml
+  tidewater submit -f train.yaml --name train- --env LR=0.01 --code .
+  tidewater submit --code . --gpus 1 --follow -- python train.py
   generate | tidewater submit -f - --follow
   tidewater submit --name smoke --count 2 --gpus 8 --gpu H100,H200 --wait -- python train.py
   tidewater submit --name sweep --array 0-9999%50 --gpus 1 -- python trial.py
@@ -44,7 +47,7 @@ Examples:
 )]
 pub struct Args {
     /// A manifest, or - for standard input; may be repeated
-    #[arg(long, short, value_name = "FILE")]
+    #[arg(long, short, value_name = "FILE", conflicts_with = "Inline")]
     file: Vec<String>,
     /// Wait until all workloads have ended, except those that serve; the exit code is 0 only if all succeeded
     #[arg(long, short)]
@@ -58,6 +61,9 @@ pub struct Args {
     /// Go on after a rejected workload, and fail at the end
     #[arg(long, conflicts_with = "atomic")]
     keep_going: bool,
+    /// Let the server check the workloads, but submit and upload nothing; -o yaml shows them as they would be stored
+    #[arg(long, conflicts_with_all = ["wait", "follow"])]
+    dry_run: bool,
     #[command(flatten)]
     overrides: Overrides,
     #[command(flatten)]
@@ -66,19 +72,29 @@ pub struct Args {
 
 /// Runs the command.
 pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
-    let mut workloads = match args.inline.workload(global)? {
-        Some(workload) => vec![with_known_models(workload, global).await?],
-        None if args.file.is_empty() => {
+    let mut workloads = match (args.file.is_empty(), args.inline.command.is_empty()) {
+        (false, _) => manifest::read(&args.file, global).await?,
+        (true, false) => vec![with_known_models(args.inline.workload(global)?, global).await?],
+        (true, true) if args.overrides.basics.name.is_some() => {
             return Err(
-                Failure::input("nothing to submit: give a manifest with -f FILE, or --name NAME -- COMMAND").into()
+                Failure::input("the command is missing: write it after `--`, such as `-- python train.py`").into()
             );
         }
-        None => manifest::read(&args.file, global).await?,
+        (true, true) => {
+            return Err(
+                Failure::input("nothing to submit: give a manifest with -f FILE, or a command after `--`").into()
+            );
+        }
     };
-    for entry in &mut workloads {
-        // A workload keeps its uid if it is sent first in a list, and then alone.
-        entry.assign_uid();
-        args.overrides.apply(&mut entry.workload)?;
+    if args.overrides.basics.name.is_some() && workloads.len() > 1 {
+        let count = workloads.len();
+        return Err(
+            Failure::input(format!("--name names one workload, but the files have {count}: leave it out")).into()
+        );
+    }
+    workloads.iter_mut().try_for_each(|entry| args.overrides.apply(entry))?;
+    if global.timeout.is_some() && !(args.wait || args.follow) {
+        out.warn("--timeout only limits how long this command waits: --time-limit limits the job's run time");
     }
     let client = connect(global, PATIENCE_TO_CHANGE)?;
     let on_rejection = match (args.atomic, args.keep_going) {
@@ -106,7 +122,10 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
             service.name
         ));
     }
-    code::upload(Some(&client), &mut workloads, out).await?;
+    code::upload(Some(&client).filter(|_| !args.dry_run), &mut workloads, out).await?;
+    if args.dry_run {
+        return send::dry_run(&client, &workloads, on_rejection, out).await;
+    }
     let since = if waits { wait::version_before(&client, &workloads).await? } else { None };
     let mut accepted = send::all(&client, &mut workloads, on_rejection, out).await?;
     if waits {
@@ -132,11 +151,12 @@ fn may_be_apart(entries: &[Entry]) -> bool {
 }
 
 /// Checks the GPU models of the command line.
-async fn with_known_models(mut workload: WorkloadObject, global: &Global) -> Result<Entry, Failure> {
+pub(super) async fn with_known_models(mut entry: Entry, global: &Global) -> Result<Entry, Failure> {
+    let workload = &mut entry.workload;
     if workload.spec.names_unlisted_model()
         && let Some(unknown) = workload.spec.resolve_models(&crate::models::of_fleet(global).await).first()
     {
         return Err(Failure::input(format!("--gpu: {}", unknown.problem)));
     }
-    Ok(workload.into())
+    Ok(entry)
 }

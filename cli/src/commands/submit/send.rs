@@ -29,6 +29,8 @@ struct Sender<'a> {
     client: &'a Client,
     out: &'a Out,
     on_rejection: OnRejection,
+    /// What is printed after the name of an accepted workload.
+    outcome: &'static str,
     total: usize,
     accepted: Vec<WorkloadKey>,
     first_rejection: Option<ClientError>,
@@ -50,13 +52,9 @@ pub async fn all(
         }
     }
     let (workloads, total) = (&*workloads, workloads.len());
-    let mut sender = Sender { client, out, on_rejection, total, accepted: vec![], first_rejection: None };
+    let mut sender = Sender::new(client, out, on_rejection, "created", total);
     if on_rejection == OnRejection::SubmitNothing && total > 1 {
-        if total > MAX_LIST_ITEMS || fitting(workloads, MAX_LIST_BYTES) < total {
-            let mib = MAX_LIST_BYTES >> 20;
-            let text = format!("--atomic takes at most {MAX_LIST_ITEMS} workloads and {mib} MiB: submit fewer at once");
-            return Err(Failure::input(text).into());
-        }
+        check_one_list(workloads, "--atomic")?;
         let results = sender.request_list(workloads).await?;
         sender.take_results(workloads, results)?;
         return Ok(sender.accepted);
@@ -65,9 +63,26 @@ pub async fn all(
     while let Some(next) = rest.split_off(..fitting(rest, LIST_BYTES).max(1)) {
         sender.send(next).await?;
     }
-    let Some(error) = sender.first_rejection else { return Ok(sender.accepted) };
-    let rejected = total - sender.accepted.len();
-    Err(anyhow::Error::new(error).context(format!("{rejected} of {total} workloads were rejected; the first")))
+    sender.finish()
+}
+
+/// Lets the server check all workloads in one list, so that later ones can depend on earlier ones.
+pub async fn dry_run(client: &Client, workloads: &[Entry], on_rejection: OnRejection, out: &Out) -> anyhow::Result<()> {
+    check_one_list(workloads, "--dry-run")?;
+    let mut sender = Sender::new(client, out, on_rejection, "created (dry run)", workloads.len());
+    let results = progress::with_spinner("waiting for the server", client.dry_run(workloads, sender.options())).await?;
+    sender.take_results(workloads, results)?;
+    sender.finish().map(drop)
+}
+
+fn check_one_list(workloads: &[Entry], option: &str) -> Result<(), Failure> {
+    if workloads.len() > MAX_LIST_ITEMS || fitting(workloads, MAX_LIST_BYTES) < workloads.len() {
+        let mib = MAX_LIST_BYTES >> 20;
+        return Err(Failure::input(format!(
+            "{option} takes at most {MAX_LIST_ITEMS} workloads and {mib} MiB: submit fewer at once"
+        )));
+    }
+    Ok(())
 }
 
 /// Returns how many of the first workloads fit into this many bytes of JSON.
@@ -81,7 +96,22 @@ fn is_rejection(error: &ClientError) -> bool {
     matches!(error, ClientError::Refused { status, .. } if status.code < 500 && status.code != 429)
 }
 
-impl Sender<'_> {
+impl<'a> Sender<'a> {
+    fn new(client: &'a Client, out: &'a Out, on_rejection: OnRejection, outcome: &'static str, total: usize) -> Self {
+        Self { client, out, on_rejection, outcome, total, accepted: vec![], first_rejection: None }
+    }
+
+    fn finish(self) -> anyhow::Result<Vec<WorkloadKey>> {
+        let Some(error) = self.first_rejection else { return Ok(self.accepted) };
+        let rejected = self.total - self.accepted.len();
+        Err(anyhow::Error::new(error)
+            .context(format!("{rejected} of {} workloads were rejected; the first", self.total)))
+    }
+
+    fn options(&self) -> ListOptions {
+        ListOptions { atomic: self.on_rejection != OnRejection::KeepGoing, objects: !self.out.for_people() }
+    }
+
     async fn send(&mut self, workloads: &[Entry]) -> anyhow::Result<()> {
         if workloads.len() >= SHORTEST_LIST {
             match self.request_list(workloads).await {
@@ -106,9 +136,7 @@ impl Sender<'_> {
     }
 
     async fn request_list(&self, workloads: &[Entry]) -> Result<Vec<SubmissionResult>, ClientError> {
-        let options =
-            ListOptions { atomic: self.on_rejection != OnRejection::KeepGoing, objects: !self.out.for_people() };
-        progress::with_spinner("waiting for the server", self.client.submit_list(workloads, options)).await
+        progress::with_spinner("waiting for the server", self.client.submit_list(workloads, self.options())).await
     }
 
     fn take_results(&mut self, workloads: &[Entry], results: Vec<SubmissionResult>) -> anyhow::Result<()> {
@@ -140,7 +168,7 @@ impl Sender<'_> {
         if out.format == Format::Yaml && !self.accepted.is_empty() {
             out.print("---\n")?;
         }
-        out.object(workload, || format!("workload/{name} created\n"))?;
+        out.object(workload, || format!("workload/{name} {}\n", self.outcome))?;
         let namespace = workload.metadata.namespace.clone().unwrap_or_else(default_namespace);
         self.accepted.push(WorkloadKey { namespace, name });
         Ok(())

@@ -1,6 +1,6 @@
 //! Label and field selectors.
 
-use protocol::kubernetes::{is_label_key, is_label_value};
+use protocol::selector::{self, LABEL_SYNTAX, Test, equality, terms};
 use serde_json::Value;
 
 use super::kinds::Kind;
@@ -21,25 +21,13 @@ struct Requirement {
     test: Test,
 }
 
-#[derive(Debug, Clone)]
-enum Test {
-    In(Vec<String>),
-    NotIn(Vec<String>),
-    Exists,
-    IsMissing,
-    Above(i64),
-    Below(i64),
-}
-
 impl Selector {
     /// Reads `labelSelector` and `fieldSelector`.
     pub fn of(kind: &Kind, params: &Params) -> Result<Self, ApiError> {
         let mut all = vec![];
         for term in params.text("labelSelector").into_iter().flat_map(terms) {
             all.push(label(term).ok_or_else(|| {
-                ApiError::Malformed(format!(
-                    "parameter labelSelector: {term:?} is invalid: write KEY, !KEY, KEY=VALUE, KEY!=VALUE, KEY in (A,B) or KEY notin (A,B)"
-                ))
+                ApiError::Malformed(format!("parameter labelSelector: {term:?} is invalid: {LABEL_SYNTAX}"))
             })?);
         }
         for term in params.text("fieldSelector").into_iter().flat_map(terms).filter(|term| !term.is_empty()) {
@@ -88,59 +76,13 @@ impl Selector {
                 true => object["metadata"]["labels"][key].as_str(),
                 false => key.split('.').fold(object, |value, field| &value[field]).as_str().or(Some("")),
             };
-            let number = || value?.parse::<i64>().ok();
-            match test {
-                Test::In(values) => values.iter().any(|one| Some(one.as_str()) == value),
-                Test::NotIn(values) => values.iter().all(|one| Some(one.as_str()) != value),
-                Test::Exists => value.is_some(),
-                Test::IsMissing => value.is_none(),
-                Test::Above(bound) => number().is_some_and(|number| number > *bound),
-                Test::Below(bound) => number().is_some_and(|number| number < *bound),
-            }
+            test.accepts(value)
         })
     }
 }
 
-/// Splits a selector at the commas outside of parentheses.
-fn terms(text: &str) -> impl Iterator<Item = &str> {
-    let mut is_inside = false;
-    let is_separator = move |c| {
-        is_inside = (is_inside || c == '(') && c != ')';
-        c == ',' && !is_inside
-    };
-    text.split(is_separator).map(str::trim)
-}
-
-fn equality(term: &str) -> Option<(&str, Test)> {
-    let (key, value) = term.split_once('=')?;
-    let values = |value: &str| vec![value.trim().to_owned()];
-    Some(match key.strip_suffix('!') {
-        Some(key) => (key.trim(), Test::NotIn(values(value))),
-        None => (key.trim(), Test::In(values(value.strip_prefix('=').unwrap_or(value)))),
-    })
-}
-
 fn label(term: &str) -> Option<Requirement> {
-    let (key, test) = if let Some((head, values)) = term.split_once('(') {
-        let values = values.strip_suffix(')')?.split(',').map(|value| value.trim().to_owned()).collect();
-        match head.split_whitespace().collect::<Vec<_>>()[..] {
-            [key, "in"] => (key, Test::In(values)),
-            [key, "notin"] => (key, Test::NotIn(values)),
-            _ => return None,
-        }
-    } else if let Some((key, bound)) = term.split_once('>') {
-        (key.trim(), Test::Above(bound.trim().parse().ok()?))
-    } else if let Some((key, bound)) = term.split_once('<') {
-        (key.trim(), Test::Below(bound.trim().parse().ok()?))
-    } else {
-        equality(term)
-            .unwrap_or(term.strip_prefix('!').map_or((term, Test::Exists), |key| (key.trim(), Test::IsMissing)))
-    };
-    let has_valid_values = match &test {
-        Test::In(values) | Test::NotIn(values) => values.iter().all(|value| is_label_value(value)),
-        _ => true,
-    };
-    (is_label_key(key) && has_valid_values).then(|| Requirement { is_label: true, key: key.to_owned(), test })
+    selector::label(term).map(|(key, test)| Requirement { is_label: true, key: key.to_owned(), test })
 }
 
 #[cfg(test)]

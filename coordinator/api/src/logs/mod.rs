@@ -1,6 +1,7 @@
 //! `GET /logs/{ns}/{name}`: streams the log of an attempt from the agent of its cluster as text.
 
 mod member_lines;
+mod window;
 
 use std::time::Duration;
 
@@ -16,6 +17,8 @@ use protocol::workload::{Framework, is_fixed};
 use tokio::sync::mpsc;
 
 use self::member_lines::MemberLines;
+pub(crate) use self::window::Window;
+use self::window::{Tail, filtered};
 use super::Api;
 use super::errors::ApiError;
 use super::params::Params;
@@ -31,8 +34,13 @@ const FIRST_CHUNK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The log that a request selects.
 enum LogSource {
-    /// A log, and for a member of a batch attempt that has run, its lines in the attempt's log.
-    Log(LogQuery, Option<MemberLines>),
+    Log {
+        query: LogQuery,
+        /// For a member of a batch attempt that has run, its lines in the attempt's log.
+        lines: Option<MemberLines>,
+        /// True if each line begins with the name of a member.
+        is_merged: bool,
+    },
     /// The workload waits for its first attempt.
     Pending,
     /// There is no such log, for this reason.
@@ -46,9 +54,10 @@ pub(crate) struct LogRequest {
     pub attempt: Option<AttemptNumber>,
     pub worker: Option<u32>,
     pub follow: bool,
+    pub window: Window,
 }
 
-/// `GET /logs/{ns}/{name}?follow=&attempt=&worker=`. With `follow`, the response continues until
+/// `GET /logs/{ns}/{name}?follow=&attempt=&worker=`, and the parameters of a [`Window`]. With `follow`, the response continues until
 /// the attempt ends, and the log of a queued workload begins with its first attempt.
 pub async fn get(
     api: Api,
@@ -60,6 +69,7 @@ pub async fn get(
         attempt: params.parsed::<u32>("attempt")?.map(AttemptNumber),
         worker: params.parsed("worker")?,
         follow: params.switch("follow")?,
+        window: Window::of(&params)?,
     };
     Ok(response(read(api, key, requested).await?))
 }
@@ -67,11 +77,19 @@ pub async fn get(
 /// Opens a log.
 pub(crate) async fn read(api: Api, key: WorkloadKey, requested: LogRequest) -> Result<Body, ApiError> {
     match find(&api, &key, requested, Consistency::Linearizable).await? {
-        LogSource::Log(query, lines) => match (open(&api, query.clone()).await, lines) {
-            (Err(_), Some(lines)) => Ok(lines.select(open(&api, LogQuery { worker: None, ..query }).await?)),
-            (opened, _) => opened,
-        },
-        LogSource::Pending if requested.follow => Ok(wait_and_read(api, key, requested)),
+        LogSource::Log { query, lines, is_merged } => {
+            let read = async |query: LogQuery| {
+                let log = match (open(&api, query.clone()).await, lines.clone()) {
+                    (Err(_), Some(lines)) => filtered(open(&api, LogQuery { worker: None, ..query }).await?, lines),
+                    (opened, _) => opened?,
+                };
+                Ok::<_, ApiError>(requested.window.by_time(log))
+            };
+            let Some(count) = requested.window.tail else { return read(query).await };
+            let tail = Tail::of(read(LogQuery { follow: false, ..query.clone() }).await?, count, is_merged).await?;
+            Ok(filtered(read(query).await?, tail))
+        }
+        LogSource::Pending if requested.follow => Ok(requested.window.by_time(wait_and_read(api, key, requested))),
         LogSource::Pending => Err(ApiError::NotFound(format!(
             "workload {key} has no log yet: it has not been placed; use follow=true to wait for it"
         ))),
@@ -134,11 +152,15 @@ fn select_log(workload: &Workload, requested: LogRequest) -> LogSource {
                 attempt: workload.attempt_id(attempt.number),
                 follow: requested.follow && attempt.ended_at.is_none(),
                 worker: requested.worker,
+                timestamps: requested.window.needs_times(),
             };
             let has_run = attempt.running_at.or(attempt.ended_at).is_some();
             let has_ranks = workload.spec.framework() == Ok(Framework::Batch) && workload.spec.defined_kind().is_none();
             let rank = requested.worker.filter(|_| has_run && has_ranks);
-            LogSource::Log(query, rank.map(|rank| MemberLines::new(attempt.full_placement(), completions, rank)))
+            let lines = rank.map(|rank| MemberLines::new(attempt.full_placement(), completions, rank));
+            let is_batch = workload.spec.framework() == Ok(Framework::Batch);
+            let members = attempt.full_placement().iter().map(GroupPlacement::members).sum::<u32>().max(completions);
+            LogSource::Log { query, lines, is_merged: requested.worker.is_none() && is_batch && members > 1 }
         }
         None if workload.phase.is_terminal() || !attempts.is_empty() => {
             let kept: Vec<String> = attempts.iter().map(|a| a.number.to_string()).collect();
@@ -194,7 +216,7 @@ fn wait_and_read(api: Api, key: WorkloadKey, requested: LogRequest) -> Body {
     let log = async move {
         loop {
             match find(&api, &key, requested, Consistency::Stale).await {
-                Ok(LogSource::Log(query, _)) => return body(api.clone(), None, api.handle().logs(query)),
+                Ok(LogSource::Log { query, .. }) => return body(api.clone(), None, api.handle().logs(query)),
                 Ok(LogSource::Pending) => tokio::select! {
                     () = tokio::time::sleep(POLL_INTERVAL) => {}
                     () = api.settings().stopping.cancelled() => return Body::empty(),

@@ -24,6 +24,7 @@ pub(crate) async fn whoami(api: Api) -> Result<Json<WhoAmI>, ApiError> {
         user: user.name.clone(),
         groups: user.groups.clone(),
         created_by: session.caller.creators.first().map(|creator| creator.name.clone()),
+        submitter: Some(session.caller.qualified_name()).filter(|name| *name != user.name),
         admin: session.caller.principals().all(|principal| principal.is_admin),
         bindings: bindings.into_iter().collect(),
         expires_at: format::timestamp(UnixMs(session.expires.saturating_mul(1_000))),

@@ -66,7 +66,15 @@ impl TestServer {
         let (revocations, revoked) = watch::channel(Arc::default());
         let certificates = Certificates::new(replica, RenewalIssuer::load(folder).unwrap(), revoked);
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
-        tokio::spawn(accept(endpoint.clone(), BTreeSet::new(), sender, None, certificates, tasks, stop.clone()));
+        tokio::spawn(accept(
+            endpoint.clone(),
+            BTreeSet::new(),
+            sender,
+            super::Services::default(),
+            certificates,
+            tasks,
+            stop.clone(),
+        ));
         let client = Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
         Self { endpoint, client, inbox, revocations, stop }
     }

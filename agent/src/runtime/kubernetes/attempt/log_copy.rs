@@ -41,7 +41,7 @@ pub(super) async fn copy_logs(context: &AttemptContext, namespace: Option<&str>,
         None => KubernetesLog::open(&shared.api, namespace, attempt, source, ReadMode::UntilEnded).await,
     };
     let mut log = match opened {
-        Ok(log) => log,
+        Ok(log) => log.with_times(),
         Err(LogError::Unknown) => return,
         Err(error) => return tracing::warn!(%attempt, %error, "the log of an attempt is not kept"),
     };

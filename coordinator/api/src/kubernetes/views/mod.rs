@@ -22,7 +22,6 @@ use super::selector::Selector;
 use crate::objects::WorkloadCopy;
 pub use defined::PHASE_FIELD;
 pub use job::job_phase;
-pub use members::index_count;
 pub use native::job_selector;
 pub use pods::{WORKLOAD_LABEL, cluster_of_pod, is_bare_pod, member_of, worker_of};
 pub use scheduled::suspend_word;

@@ -1,0 +1,122 @@
+//! `tidewater shell`: submits a workload that only holds its resources, opens a terminal in it, and cancels it on exit.
+
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use protocol::ids::WorkloadKey;
+use protocol::resources::Span;
+use tidewater_client::{Client, ExecInput, ExecOptions};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::mpsc;
+
+use super::exec::interact;
+use crate::args::Global;
+use crate::commands::inline::{FrameworkArg, Inline};
+use crate::commands::submit::name::NameArg;
+use crate::commands::submit::overrides::Basics;
+use crate::commands::submit::{code, with_known_models};
+use crate::commands::wait;
+use crate::exit::Failure;
+use crate::render::{Out, progress};
+use crate::server::{PATIENCE_TO_CHANGE, connect};
+use crate::shutdown::ShutdownSignal;
+
+/// The workload's command. Only the first member has a terminal, so that one ends the gang with an error if no heartbeat
+/// has come for five minutes, as after a laptop has gone to sleep. Its argument is the name of the heartbeat's file.
+const HOLD: &str = r#"trap 'exit 0' TERM; missed=0
+while [ $missed -lt 30 ]; do
+  sleep 10 & wait
+  if rm "${TMPDIR:-/tmp}/$0" 2>/dev/null || [ "${RANK:-0}" != 0 ]; then missed=0; else missed=$(expr $missed + 1); fi
+done
+echo "the terminal has been gone for 5 minutes"; exit 1"#;
+/// Creates that file for each line of its input.
+const BEAT: &str = r#"while read -r _; do : >"${TMPDIR:-/tmp}/$0"; done"#;
+const BEAT_INTERVAL: Duration = Duration::from_secs(30);
+const DEFAULT_SHELL: &str = "command -v bash >/dev/null && exec bash; exec sh";
+/// How long the record is kept, for `describe` and for accounts of usage.
+const RECORD_TIME: Span = Span(24 * 3_600_000);
+
+/// Arguments of `tidewater shell`.
+#[derive(Debug, clap::Args)]
+#[command(
+    override_usage = "tidewater shell [OPTIONS] [-- COMMAND...]",
+    after_help = "\
+It waits in the queue like any workload, and can be preempted. The terminal runs COMMAND, by default bash or sh. When that exits, the \
+workload is cancelled. If this machine is cut off or asleep, the workload ends by itself after 5 minutes.
+
+Examples:
+  tidewater shell --gpus 1 --image pytorch/pytorch --code .
+  tidewater shell --gpus 8 --gpu H100 --time-limit 2h -- ipython"
+)]
+#[command(mut_args(|arg| if arg.get_help_heading() == Some("Without a file") { arg.help_heading("Resources") } else { arg }))]
+pub struct Args {
+    #[command(flatten)]
+    basics: Basics,
+    #[command(flatten)]
+    inline: Inline,
+}
+
+fn script(text: &str, argument: &str) -> Vec<String> {
+    ["sh", "-c", text, argument].map(str::to_owned).into()
+}
+
+/// Runs the command.
+pub async fn run(mut args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
+    if matches!(args.inline.framework, Some(FrameworkArg::Ray | FrameworkArg::Spark)) {
+        return Err(
+            Failure::input("a shell has no Ray or Spark cluster: submit one, and use `tidewater exec -it`").into()
+        );
+    }
+    let heartbeat = format!("tidewater-shell-{}", manifest::new_uid());
+    let command = std::mem::replace(&mut args.inline.command, script(HOLD, &heartbeat));
+    let command = if command.is_empty() { script(DEFAULT_SHELL, "sh") } else { command };
+    let mut entry = with_known_models(args.inline.workload(global)?, global).await?;
+    NameArg::generated("shell").apply(&mut entry);
+    args.basics.apply(&mut entry)?;
+    entry.workload.spec.ttl_after_finished.get_or_insert(RECORD_TIME);
+    let client = connect(global, PATIENCE_TO_CHANGE)?;
+    code::upload(Some(&client), std::slice::from_mut(&mut entry), out).await?;
+
+    let mut interrupt = ShutdownSignal::new()?;
+    let mut hangup = signal(SignalKind::hangup())?;
+    let submitted = progress::with_spinner("waiting for the server", client.submit(&entry)).await?;
+    let key = submitted.key();
+    submitted.warnings.iter().for_each(|warning| out.warn(warning));
+    let options = ExecOptions { command, stdin: true, tty: std::io::stdin().is_terminal(), ..ExecOptions::default() };
+    let session = async {
+        wait::until_running(&client, &key, out).await?;
+        tokio::select! {
+            ended = interact(&client, &key, &options, out) => ended,
+            never = keep_alive(&client, &key, &heartbeat) => match never {},
+        }
+    };
+    let ended = tokio::select! {
+        ended = Box::pin(session) => ended,
+        () = interrupt.wait() => Err(Failure::Remote(130).into()),
+        _ = hangup.recv() => Err(Failure::Remote(129).into()),
+    };
+    match progress::with_spinner("freeing its resources", client.cancel(&key, true)).await {
+        Ok(_) => out.note(&format!("workload/{} cancelled", key.name)),
+        Err(error) => {
+            out.warn(&format!("{} can't be cancelled, and ends by itself within 5 minutes: {error}", key.name))
+        }
+    }
+    ended
+}
+
+async fn keep_alive(client: &Client, key: &WorkloadKey, heartbeat: &str) -> std::convert::Infallible {
+    let options = ExecOptions { command: script(BEAT, heartbeat), stdin: true, ..ExecOptions::default() };
+    loop {
+        // A failure is the terminal's too, which reports it.
+        if let Ok(execution) = Box::pin(client.exec(key, &options)).await {
+            let (beats, input) = mpsc::channel(1);
+            let beat = async {
+                while beats.send(ExecInput::Data(b"\n".into())).await.is_ok() {
+                    tokio::time::sleep(BEAT_INTERVAL).await;
+                }
+            };
+            let _ = tokio::join!(execution.run(input, |_| Ok::<_, ()>(())), beat);
+        }
+        tokio::time::sleep(BEAT_INTERVAL).await;
+    }
+}

@@ -1,0 +1,116 @@
+//! Selects the recent part of a log: its last lines, or those since a time.
+
+use std::collections::HashMap;
+
+use axum::body::{Body, Bytes};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use protocol::ids::UnixMs;
+use protocol::log_lines::{LineFilter, LineRule, TimeRule, split_time};
+
+use super::member_lines::split_member;
+use crate::errors::ApiError;
+use crate::params::Params;
+
+/// The most members whose lines are counted apart.
+const MAX_MEMBERS: usize = 100_000;
+
+/// The parameters `tailLines`, `sinceSeconds`, `sinceTime` and `timestamps`, as in Kubernetes.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Window {
+    pub tail: Option<u64>,
+    since: Option<UnixMs>,
+    timestamps: bool,
+}
+
+impl Window {
+    pub fn of(params: &Params) -> Result<Self, ApiError> {
+        let now = || access::now().saturating_mul(1_000);
+        let ago =
+            params.parsed::<u64>("sinceSeconds")?.map(|seconds| now().saturating_sub(seconds.saturating_mul(1_000)));
+        let at = params.parsed::<jiff::Timestamp>("sinceTime")?.map(|at| at.as_millisecond().max(0).unsigned_abs());
+        Ok(Self {
+            tail: params.parsed("tailLines")?,
+            since: ago.max(at).map(UnixMs),
+            timestamps: params.switch("timestamps")?,
+        })
+    }
+
+    pub fn needs_times(self) -> bool {
+        self.timestamps || self.since.is_some()
+    }
+
+    /// Drops the old lines of a log with times, and the times unless they are wanted.
+    pub fn by_time(self, log: Body) -> Body {
+        if self.needs_times() { filtered(log, TimeRule::new(self.since, self.timestamps)) } else { log }
+    }
+}
+
+/// Applies a rule to each line of a log.
+pub fn filtered(log: Body, rule: impl LineRule + Send + 'static) -> Body {
+    let mut filter = LineFilter::new(rule);
+    let chunks = log.into_data_stream().map(Some).chain(stream::iter([None]));
+    Body::from_stream(chunks.map(move |chunk| match chunk {
+        Some(chunk) => chunk.map(|chunk| Bytes::from(filter.pass(&chunk))),
+        None => Ok(filter.finish().into()),
+    }))
+}
+
+/// Keeps the last lines of each member. The members of a merged log come in any order, so its last lines would be
+/// those of whichever is read last.
+pub struct Tail {
+    is_merged: bool,
+    /// The lines of each member: those that were counted, and later those that are still to be skipped.
+    lines: HashMap<String, u64>,
+    is_counting: bool,
+}
+
+impl Tail {
+    /// Counts the lines of a log, and returns the rule for reading it again.
+    pub async fn of(log: Body, lines: u64, is_merged: bool) -> Result<Self, ApiError> {
+        let mut counter = LineFilter::new(Self { is_merged, lines: HashMap::new(), is_counting: true });
+        let mut chunks = log.into_data_stream();
+        while let Some(chunk) = chunks.try_next().await.map_err(|error| ApiError::Unavailable(error.to_string()))? {
+            counter.pass(&chunk);
+        }
+        counter.finish();
+        counter.rule.lines.values_mut().for_each(|count| *count = count.saturating_sub(lines));
+        Ok(Self { is_counting: false, ..counter.rule })
+    }
+}
+
+impl LineRule for Tail {
+    fn apply(&mut self, head: &[u8], previous: Option<bool>) -> Option<Vec<u8>> {
+        let is_kept = previous.unwrap_or_else(|| {
+            let member = split_member(split_time(head).1).filter(|_| self.is_merged).map_or("", |(name, _)| name);
+            let has_room = self.lines.len() < MAX_MEMBERS;
+            match self.lines.get_mut(member) {
+                Some(count) if self.is_counting => *count += 1,
+                None if self.is_counting && has_room => drop(self.lines.insert(member.to_owned(), 1)),
+                Some(count @ 1..) => *count -= 1,
+                _ => return !self.is_counting,
+            }
+            false
+        });
+        is_kept.then(|| head.to_vec())
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    async fn tail(log: &'static str, lines: u64, is_merged: bool) -> Bytes {
+        let rule = Tail::of(log.into(), lines, is_merged).await.unwrap();
+        axum::body::to_bytes(filtered(log.into(), rule), usize::MAX).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn tail_has_the_last_lines_of_each_member() {
+        let log = "a-0 | 1\na-0 | 2\r\na-1 | 1\na-1 | 2\na-1 | 3";
+        assert_eq!(tail(log, 1, true).await, "a-0 | 2\r\na-1 | 3");
+        assert_eq!(tail(log, 2, false).await, "a-1 | 2\na-1 | 3");
+        assert_eq!(tail(log, 0, true).await, "");
+        assert_eq!(tail(log, 9, true).await, log);
+    }
+}

@@ -233,6 +233,7 @@ fn new_group_takes_a_model_with_quota() {
         let mut world = World::roomy(&format!("{limited}=0/0"));
         world.start_small(NAME);
         world.revise(1, 1).unwrap();
+        world.report(&[("replicas", 1), ("replicas-r1", 1)], vec![]);
         world.plan();
         let placement = &world.workload().live_attempt().unwrap().placement;
         assert_eq!(placement.last().unwrap().sku.as_ref().map(|sku| sku.as_str()), Some(other));

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
+use crate::capacity::{Sharing, Source};
 use crate::data::DataUri;
 use crate::ids::{
     AttemptNumber, ClusterName, DataName, GroupName, Namespace, PoolName, Region, Uid, WorkloadName, Zone,
@@ -30,11 +31,11 @@ macro_rules! written_as {
 }
 
 written_as!(String::json_schema => ClusterName, DataName, GroupName, Namespace, PoolName, Region, WorkloadName, Zone);
-written_as!(String::json_schema => DataUri, IndexSet, PoolPath, Resource, Sku, Uid);
+written_as!(String::json_schema => DataUri, IndexSet, PoolPath, Resource, Sku, Source, Uid);
 written_as!(u32::json_schema => AttemptNumber);
 written_as!(amount => Cpu, DataSize, Gpus, Memory, Money, Span);
 written_as!(any_object => Companion, NativeManifest, PodTemplate, RuntimeSpec);
-written_as!(any_value => Count, Json);
+written_as!(any_value => Count, Json, Sharing);
 written_as!(BTreeMap::<String, QuotaInput>::json_schema => Quotas);
 
 fn amount(_: &mut SchemaGenerator) -> Schema {

@@ -345,7 +345,7 @@ pub struct GpuCounts {
 }
 
 /// The response to `GET /capacity`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CapacityAnswer {
     /// The filtered rows, by cluster and model.
@@ -360,7 +360,7 @@ pub struct CapacityAnswer {
 }
 
 /// The capacity for one GPU model in one cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CapacityRow {
     /// The cluster.
@@ -391,7 +391,7 @@ pub struct CapacityRow {
 }
 
 /// The number of gangs of the requested shape that fit now.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GangFit {
     /// The number of nodes of a gang.

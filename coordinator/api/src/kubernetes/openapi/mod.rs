@@ -75,7 +75,12 @@ async fn v3_part(api: Api, uri: Uri) -> Result<Json<Value>, ApiError> {
 }
 
 fn v3(kinds: &[&Kind], api_version: &str) -> Value {
-    let (paths, schemas) = describe(kinds.iter().copied().filter(|kind| kind.api_version == api_version), Version::V3);
+    let (paths, mut schemas) =
+        describe(kinds.iter().copied().filter(|kind| kind.api_version == api_version), Version::V3);
+    if api_version == protocol::api::API_VERSION {
+        // The response of `GET /capacity`, for clients that generate their types.
+        schemas["dev.tidewater.v1.Capacity"] = schema::schema::<protocol::api::CapacityAnswer>();
+    }
     json!({"openapi": "3.0.0", "info": info(), "paths": paths, "components": {"schemas": schemas}})
 }
 

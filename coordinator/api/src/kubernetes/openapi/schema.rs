@@ -22,7 +22,7 @@ pub fn any_schemas() -> Schemas {
         .map(|text| Some(json!({"type": "object", "description": text, PRESERVES: true})))
 }
 
-fn schema<T: JsonSchema>() -> Value {
+pub fn schema<T: JsonSchema>() -> Value {
     let generator = SchemaSettings::draft07().with(|settings| settings.inline_subschemas = true).into_generator();
     structural(generator.into_root_schema_for::<T>().as_value())
 }

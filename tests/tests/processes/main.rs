@@ -46,6 +46,7 @@ mod kinds;
 mod kubectl;
 mod kubernetes;
 mod landing;
+mod laptop;
 mod large;
 mod leadership;
 mod ledger;
@@ -103,6 +104,7 @@ type Test = fn(&TestEnvironment) -> anyhow::Result<TestResult>;
 const TESTS: &[(&str, Test)] = &[
     ("real_node::ray_spark_and_batch_run_exactly_once", real_node::frameworks),
     ("torch::resumes_from_a_volume_after_an_eviction", torch::resumes_in_pods),
+    ("laptop::pipeline_runs_on_dev", laptop::python::pipeline),
     ("torch::members_form_one_group_as_processes", torch::as_processes),
     ("leadership::workloads_run_once_across_agent_leader_changes", leadership::moves),
     ("cut::partition_moves_only_failover_workloads", cut::of_a_living_agent),
@@ -140,6 +142,14 @@ const TESTS: &[(&str, Test)] = &[
     ("proxies::client_works_behind_a_proxy", proxies::all_requests),
     ("sign_in::works_in_a_browser", sign_in::in_a_browser),
     ("landing::gangs_start_whole_or_name_their_obstacle", landing::cases::all),
+    ("laptop::code_outlives_coordinators", laptop::code::outlives_coordinators),
+    ("laptop::code_is_kept_in_a_bucket", laptop::code::in_a_bucket),
+    ("laptop::daily_commands_work", laptop::daily::commands),
+    ("laptop::commands_run_in_processes", laptop::enter::processes),
+    ("laptop::only_submitter_and_admins_enter", laptop::enter::needs_the_submitter),
+    ("laptop::pods_get_code_and_commands", laptop::pods::get_code_and_commands),
+    ("laptop::python_package_survives_failovers", laptop::python::package),
+    ("laptop::python_package_shares_the_sign_in", laptop::python::sign_in),
     ("dev::sigterm_stops_workloads_and_restart_retries_them", dev::ends_and_comes_back),
     ("doctor::names_faults_of_coordinators", doctor::coordinators::faults),
     ("doctor::names_faults_in_kubernetes", doctor::kubernetes::faults),
@@ -249,7 +259,9 @@ const BEFORE_RELEASE: &[(&str, Test)] = &[
     ("grace::spark_saves_state_in_pods", grace::of_spark_in_pods),
     ("kinds::operators_survive_losses_and_preemption", kinds::lifecycle::of_other_operators),
     ("kinds::leader_worker_set_scales_and_rolls_out", kinds::serving::of_leader_worker_sets),
+    ("kinds::ray_service_serves_through_an_upgrade", kinds::ray_serve::serves_through_an_upgrade),
     ("kinds::pytorch_job_and_job_set_train_in_pods", kinds::training::in_real_pods),
+    ("laptop::pipeline_runs_in_pods", laptop::pods::run_the_pipeline),
     ("torch::lightning_and_accelerate_form_one_group", torch::with_trainers),
 ];
 

@@ -30,7 +30,7 @@ const USELESS: [&str; 6] =
 /// The folder for Python packages.
 const SITE: &str = "usr/lib/python3/dist-packages";
 /// The optional parts of Ray that the tests use.
-const RAY_EXTRAS: &str = "default,train";
+const RAY_EXTRAS: &str = "default,serve,train";
 /// Packages of Ray that few tests import.
 const NOT_COMPILED: &str = "/(rllib|tune|train|serve|tests)/";
 const BUSYBOX: &str = "/bin/busybox";

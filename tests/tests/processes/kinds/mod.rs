@@ -2,7 +2,8 @@
 
 pub mod added;
 pub mod lifecycle;
+pub mod ray_serve;
 pub mod samples;
 pub mod serving;
-mod stage;
+pub mod stage;
 pub mod training;

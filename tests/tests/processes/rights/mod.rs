@@ -145,15 +145,10 @@ pub fn all_and_no_more(test_env: &TestEnvironment) -> anyhow::Result<TestResult>
     let kubectl = Kubectl::of(test_env, &binaries, &plane)?;
     kubectl.install("namespace")?;
     kubectl.install("agent/access")?;
-    let mut granted = Granted {
+    let granted = Granted {
         everywhere: rights(&kubectl.get(&["clusterrole", "tidewater-agent"])?)?,
         at_home: rights(&kubectl.get(&["role", "agent", "--namespace", NAMESPACE])?)?,
     };
-
-    // API servers 1.35 and later require this right in addition to `get` for port forwarding by
-    // WebSocket. That of the test bed is older.
-    let later = Right { verb: "create".into(), resource: "pods/portforward".into(), group: String::new() };
-    ensure!(granted.everywhere.remove(&later), "{later} is not granted");
 
     kubectl.install("node")?;
     let mut federation = Federation::prepare(test_env, 1)?;
@@ -169,8 +164,8 @@ pub fn all_and_no_more(test_env: &TestEnvironment) -> anyhow::Result<TestResult>
         Ok((scene.api.cluster_phase(CLUSTERS[0])? == "Ready").then_some(()))
     })?;
     let mut node = scene.node(port)?;
-    scene.begin()?;
     let user = Kubectl::at(test_env, &binaries, &scene.api.places()[0])?;
+    scene.begin(&user)?;
     scene.begin_kinds(&user)?;
     scene.begin_claimed()?;
     federation.kill_agent(0);
@@ -238,6 +233,7 @@ impl Scenario<'_> {
             (agent.give(&["create", "-f", "-"], &[token]), of_others),
             (agent.run(&["delete", "secret", "password", "--namespace", "crowded", "--wait=false"]), of_others),
             (agent.run(&["label", "pod", "theirs", "a=b", "--namespace", "sparks"]), "wait at its scheduling gate"),
+            (agent.run(&["exec", "theirs", "--namespace", "sparks", "--", "true"]), "only run in namespaces of jobs"),
             (agent.give(&["replace", "-f", "-"], &[secret("password", "Opaque", own)]), of_others),
         ];
         for (place, (result, expected)) in denied.into_iter().enumerate() {
@@ -354,7 +350,7 @@ impl Scenario<'_> {
 
     /// Submits the workloads, and waits until they are in progress. The batch job waits for its
     /// quota, and the others for their operators.
-    fn begin(&self) -> anyhow::Result<()> {
+    fn begin(&self, user: &Kubectl<'_>) -> anyhow::Result<()> {
         let namespace = |name: &str| json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}});
         let quota = json!({
             "apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "few", "namespace": "crowded"},
@@ -431,6 +427,7 @@ impl Scenario<'_> {
             self.test_env.run(&["--server", &servers, "dashboard", "fresh/ray"])?;
             Ok(self.used()?.iter().any(|(right, _)| right.resource == "pods/portforward").then_some(()))
         })?;
+        self.enter_pods(user)?;
         // By then it has run for long enough, and no other workload waits for the capacity.
         self.until("Ray to get another worker", || {
             let cluster = self.one("rayclusters.ray.io", "fresh")?;
@@ -453,6 +450,14 @@ impl Scenario<'_> {
     fn begin_claimed(&self) -> anyhow::Result<()> {
         self.submit(|name| name == CLAIMED)?;
         self.one("resourceclaims.resource.k8s.io", "claims").map(drop)
+    }
+
+    /// Requests each stream of Ray's head. Simulated nodes have no kubelet that could serve them.
+    fn enter_pods(&self, user: &Kubectl<'_>) -> anyhow::Result<()> {
+        for command in ["exec ray-0 -- true", "attach ray-0", "port-forward ray-0 :80"] {
+            user.line(&format!("--namespace fresh {command}"), 1)?;
+        }
+        Ok(())
     }
 
     fn submit(&self, is_wanted: fn(&str) -> bool) -> anyhow::Result<()> {

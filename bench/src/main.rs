@@ -7,6 +7,7 @@ mod agent_scale;
 mod array;
 mod built;
 mod clients;
+mod code;
 mod cores;
 mod decide;
 mod dispatch;
@@ -68,6 +69,8 @@ enum Name {
     Dispatch,
     /// Time from submission to the container's first output, compared with a plain Job
     StartLatency,
+    /// Time that local code adds to the start of a job, after one changed line
+    Code,
     /// One replica with 1,000,000 workloads: memory, restart, pages, snapshots
     Records,
     /// Waits of the jobs in the Philly trace, by policy
@@ -128,6 +131,7 @@ fn main() -> ExitCode {
         Name::AgentScale => agent_scale::run(args.quick),
         Name::Dispatch => dispatch::run(args.quick),
         Name::StartLatency => start_latency::run(args.quick),
+        Name::Code => code::run(args.quick),
         Name::Grace => grace::run(args.quick),
         Name::SignIn => sign_in::run(args.quick),
         Name::Api => kubernetes_api::run(args.quick),

@@ -111,14 +111,14 @@ async fn measure(program: &Path, folder: &Path, pairs: usize) -> Result<(Vec<f64
 }
 
 /// A listener to which containers send their names.
-struct StartListener {
-    address: SocketAddr,
+pub struct StartListener {
+    pub address: SocketAddr,
     received: mpsc::Receiver<(String, Instant)>,
     starts: BTreeMap<String, Instant>,
 }
 
 impl StartListener {
-    async fn open(address: SocketAddr) -> Result<Self> {
+    pub async fn open(address: SocketAddr) -> Result<Self> {
         let listener = TcpListener::bind(address).await?;
         let address = listener.local_addr()?;
         let (sender, received) = mpsc::channel(16);
@@ -137,7 +137,7 @@ impl StartListener {
     }
 
     /// Returns the time in ms until this container sent its name.
-    async fn wait_for(&mut self, name: &str, since: Instant) -> Result<f64> {
+    pub async fn wait_for(&mut self, name: &str, since: Instant) -> Result<f64> {
         while !self.starts.contains_key(name) {
             let received = tokio::time::timeout(TIMEOUT, self.received.recv()).await;
             let (who, at) =
@@ -149,7 +149,7 @@ impl StartListener {
     }
 }
 
-fn command(name: &str, listener: SocketAddr) -> Vec<String> {
+pub fn command(name: &str, listener: SocketAddr) -> Vec<String> {
     let sender = format!("echo {name} | nc -w 2 {} {}", listener.ip(), listener.port());
     ["sh", "-c", &sender].map(str::to_owned).into()
 }

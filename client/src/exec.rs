@@ -106,7 +106,7 @@ impl Execution {
     /// The first error of `write`.
     pub async fn run<E>(
         self,
-        mut input: mpsc::Receiver<ExecInput>,
+        input: &mut mpsc::Receiver<ExecInput>,
         mut write: impl FnMut(ExecOutput<'_>) -> Result<(), E>,
     ) -> Result<Option<CommandEnd>, E> {
         let (mut sink, mut messages) = self.0.split();

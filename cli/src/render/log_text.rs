@@ -89,7 +89,7 @@ mod tests {
     #[test]
     fn filter_passes_only_colour_sequences_across_chunks() {
         let log = "a\x1b[1;31mred\x1b[0m\r10%\t\u{e9}\n\x1b]0;title\x07\x1b[2J\x1b[3;4H\u{9b}2J\x08\x1b[";
-        let shown = "a\x1b[1;31mred\x1b[0m\r10%\t\u{e9}\n\\x1b]0;title\\x07\\x1b[2J\\x1b[3;4H\\x9b2J\\x08";
+        let shown = "a\x1b[1;31mred\x1b[0m\r\x1b[K10%\t\u{e9}\n\\x1b]0;title\\x07\\x1b[2J\\x1b[3;4H\\x9b2J\\x08";
         for size in 1..=log.len() {
             let mut filter = LogFilter::default();
             let passed: Vec<u8> = log.as_bytes().chunks(size).flat_map(|part| filter.pass(part)).collect();

@@ -33,6 +33,7 @@ pub fn unpack_code(archive: impl Read, target: &Path, access: Access) -> io::Res
 }
 
 /// Unpacks one file or directory as `name` in an existing directory, and replaces the files that are there.
+/// With the name `.`, the archive has the content of that directory.
 pub fn unpack_copy(archive: impl Read, target: &Path, name: &OsStr) -> io::Result<()> {
     Unpacker { target, mask: 0o755, name: Some(name) }.unpack(archive)
 }
@@ -78,6 +79,9 @@ impl Unpacker<'_> {
     }
 
     fn add(&self, entry: &mut Entry<'_, impl Read>, path: &Path) -> io::Result<()> {
+        if self.name.is_some_and(|name| name == ".") && path == Path::new(".") {
+            return Ok(());
+        }
         let path = self.resolve(path)?;
         let link = entry.link_name()?.unwrap_or_default().into_owned();
         let is_executable = entry.header().mode()? & 0o100 != 0;
@@ -115,7 +119,7 @@ impl Unpacker<'_> {
             if depth > 0 {
                 self.directory(&place)?;
             }
-            place.push(self.name.filter(|_| depth == 0).unwrap_or(part));
+            place.push(self.name.filter(|name| depth == 0 && *name != ".").unwrap_or(part));
         }
         if place == self.target { Err(invalid("it has no name".into())) } else { Ok(place) }
     }

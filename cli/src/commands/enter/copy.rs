@@ -87,8 +87,7 @@ impl Copier<'_> {
     async fn upload(&self, source: &Path, destination: &Path) -> anyhow::Result<()> {
         let unreadable = |cause| Failure::input(format!("{}: {cause}", source.display()));
         let resolved = source.canonicalize().map_err(unreadable)?;
-        let test = self.member.options(vec!["test".into(), "-d".into(), argument(destination)]);
-        let is_directory = self.execute(&test, mpsc::channel(1).1, |_| Ok(())).await?.0 == 0;
+        let is_directory = self.test("-d", destination).await?;
         if !is_directory && destination.to_string_lossy().ends_with('/') {
             return Err(Failure::Workload(format!("{} has no directory {}", self.key, destination.display())).into());
         }
@@ -120,6 +119,11 @@ impl Copier<'_> {
 
     async fn download(&self, source: &Path, destination: &Path) -> anyhow::Result<()> {
         let (remote_directory, remote_name) = split(source);
+        if remote_name == "." && !destination.exists() {
+            std::fs::create_dir(destination).with_context(|| format!("can't create {}", destination.display()))?;
+        }
+        // A link such as `last.ckpt` would arrive without its target, and replace the local file.
+        let create = if self.test("-L", &remote_directory.join(remote_name)).await? { "-chf" } else { "-cf" };
         let (directory, name) = if destination.is_dir() { (destination, remote_name) } else { split(destination) };
         if !directory.is_dir() || (!destination.is_dir() && destination.to_string_lossy().ends_with('/')) {
             return Err(Failure::input(format!("{}: there is no such directory", destination.display())).into());
@@ -133,7 +137,7 @@ impl Copier<'_> {
         });
         let mut writer = self.bar.wrap_write(writer);
         let member = if remote_name == "." { ".".to_owned() } else { argument(remote_name) };
-        let command = ["tar", "-cf", "-", "-C", &argument(remote_directory), &member].map(str::to_owned).into();
+        let command = ["tar", create, "-", "-C", &argument(remote_directory), &member].map(str::to_owned).into();
         let options = self.member.options(command);
         let result = self.execute(&options, mpsc::channel(1).1, move |bytes| writer.write_all(bytes)).await;
         let unpacked = unpacking.await?.with_context(|| format!("can't write {}", destination.display()));
@@ -144,11 +148,16 @@ impl Copier<'_> {
         }
     }
 
+    async fn test(&self, condition: &str, path: &Path) -> anyhow::Result<bool> {
+        let test = self.member.options(vec!["test".into(), condition.into(), argument(path)]);
+        Ok(self.execute(&test, mpsc::channel(1).1, |_| Ok(())).await?.0 == 0)
+    }
+
     /// Runs a command, and returns its exit code and its errors.
     async fn execute(
         &self,
         options: &ExecOptions,
-        input: mpsc::Receiver<ExecInput>,
+        mut input: mpsc::Receiver<ExecInput>,
         mut write: impl FnMut(&[u8]) -> std::io::Result<()>,
     ) -> anyhow::Result<(i32, String)> {
         let mut errors = vec![];
@@ -159,7 +168,7 @@ impl Copier<'_> {
                 Ok(())
             }
         };
-        let end = Box::pin(self.client.exec(&self.key, options)).await?.run(input, receive).await?;
+        let end = Box::pin(self.client.exec(&self.key, options)).await?.run(&mut input, receive).await?;
         let code = exit_code(end, &self.key).context("the copy needs `tar` in the image, and may be incomplete")?;
         Ok((code, String::from_utf8_lossy(&errors).trim().replace('\n', "; ").replace(char::is_control, " ")))
     }

@@ -4,7 +4,7 @@ use std::io::{IsTerminal, Write};
 
 use protocol::ids::WorkloadKey;
 use protocol::tunnel::CommandEnd;
-use tidewater_client::{Client, ExecOptions, ExecOutput};
+use tidewater_client::{Client, ExecInput, ExecOptions, ExecOutput};
 use tokio::sync::mpsc;
 
 use super::terminal::{RawMode, pass_input, pass_sizes};
@@ -56,35 +56,52 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
         out.warn("the command gets no terminal: that needs -i, and a terminal as standard input");
     }
     let options = ExecOptions { stdin: args.stdin, tty, ..args.member.options(args.command) };
+    let mut console = Console::new(options);
     // A signal must not leave the terminal in raw mode.
     let mut signal = ShutdownSignal::new()?;
     tokio::select! {
-        ended = Box::pin(interact(&client, &key, &options, out)) => ended,
+        end = Box::pin(console.run(&client, &key, out)) => pass_on(end?, &key),
         () = signal.wait() => Err(Failure::Remote(130).into()),
     }
 }
 
-/// Runs a command with the standard streams of this process.
-pub(super) async fn interact(
-    client: &Client,
-    key: &WorkloadKey,
-    options: &ExecOptions,
-    out: &Out,
-) -> anyhow::Result<()> {
-    let execution = progress::with_spinner("connecting", Box::pin(client.exec(key, options))).await?;
-    let (sender, input) = mpsc::channel(4);
-    let _raw = options.tty.then(RawMode::enter).transpose()?;
-    if options.tty {
-        pass_sizes(sender.clone())?;
+/// A command that gets the standard streams of this process.
+pub(super) struct Console {
+    options: ExecOptions,
+    sender: mpsc::Sender<ExecInput>,
+    input: mpsc::Receiver<ExecInput>,
+    is_reading: bool,
+}
+
+impl Console {
+    pub fn new(options: ExecOptions) -> Self {
+        let (sender, input) = mpsc::channel(4);
+        Self { options, sender, input, is_reading: false }
     }
-    if options.stdin {
-        pass_input(std::io::stdin(), sender);
+
+    /// Runs the command once more. Returns `None` if the connection ends first.
+    pub async fn run(&mut self, client: &Client, key: &WorkloadKey, out: &Out) -> anyhow::Result<Option<CommandEnd>> {
+        let execution = progress::with_spinner("connecting", Box::pin(client.exec(key, &self.options))).await?;
+        // Keys that were meant for an earlier command must not reach this one.
+        while self.input.try_recv().is_ok() {}
+        let _raw = self.options.tty.then(RawMode::enter).transpose()?;
+        if self.options.stdin && !std::mem::replace(&mut self.is_reading, true) {
+            pass_input(std::io::stdin(), self.sender.clone());
+        }
+        let write = |output: ExecOutput<'_>| match output {
+            ExecOutput::Output(bytes) => out.bytes(bytes),
+            ExecOutput::Errors(bytes) => Ok(std::io::stderr().write_all(bytes)?),
+        };
+        tokio::select! {
+            end = execution.run(&mut self.input, write) => end,
+            never = pass_sizes(&self.sender), if self.options.tty => match never? {},
+        }
     }
-    let write = |output: ExecOutput<'_>| match output {
-        ExecOutput::Output(bytes) => out.bytes(bytes),
-        ExecOutput::Errors(bytes) => Ok(std::io::stderr().write_all(bytes)?),
-    };
-    match exit_code(execution.run(input, write).await?, key)? {
+}
+
+/// Makes a command's exit code that of this process.
+pub(super) fn pass_on(end: Option<CommandEnd>, key: &WorkloadKey) -> anyhow::Result<()> {
+    match exit_code(end, key)? {
         0 => Ok(()),
         code => Err(Failure::Remote(u8::try_from(code).unwrap_or(u8::MAX)).into()),
     }

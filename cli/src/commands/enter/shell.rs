@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use protocol::ids::WorkloadKey;
 use protocol::resources::Span;
-use tidewater_client::{Client, ExecInput, ExecOptions};
+use protocol::tunnel::CommandEnd;
+use tidewater_client::{Client, ExecInput, ExecOptions, Execution};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
-use super::exec::interact;
+use super::exec::{Console, pass_on};
 use crate::args::Global;
 use crate::commands::inline::{FrameworkArg, Inline};
 use crate::commands::submit::name::NameArg;
@@ -17,6 +18,7 @@ use crate::commands::submit::overrides::Basics;
 use crate::commands::submit::{code, with_known_models};
 use crate::commands::wait;
 use crate::exit::Failure;
+use crate::render::workload::is_terminal;
 use crate::render::{Out, progress};
 use crate::server::{PATIENCE_TO_CHANGE, connect};
 use crate::shutdown::ShutdownSignal;
@@ -32,6 +34,9 @@ echo "the terminal has been gone for 5 minutes"; exit 1"#;
 /// Creates that file for each line of its input.
 const BEAT: &str = r#"while read -r _; do : >"${TMPDIR:-/tmp}/$0"; done"#;
 const BEAT_INTERVAL: Duration = Duration::from_secs(30);
+/// The pause before a lost connection is opened again, and how often that is tried for the terminal.
+const PAUSE: Duration = Duration::from_secs(2);
+const TRIES: u32 = 60;
 const DEFAULT_SHELL: &str = "command -v bash >/dev/null && exec bash; exec sh";
 /// How long the record is kept, for `describe` and for accounts of usage.
 const RECORD_TIME: Span = Span(24 * 3_600_000);
@@ -42,7 +47,7 @@ const RECORD_TIME: Span = Span(24 * 3_600_000);
     override_usage = "tidewater shell [OPTIONS] [-- COMMAND...]",
     after_help = "\
 It waits in the queue like any workload, and can be preempted. The terminal runs COMMAND, by default bash or sh. When that exits, the \
-workload is cancelled. If this machine is cut off or asleep, the workload ends by itself after 5 minutes.
+workload is cancelled. After a lost connection, a new shell opens. If that fails, the workload ends by itself after 5 minutes.
 
 Examples:
   tidewater shell --gpus 1 --image pytorch/pytorch --code .
@@ -69,6 +74,9 @@ pub async fn run(mut args: Args, global: &Global, out: &Out) -> anyhow::Result<(
     }
     let heartbeat = format!("tidewater-shell-{}", manifest::new_uid());
     let command = std::mem::replace(&mut args.inline.command, script(HOLD, &heartbeat));
+    let tty = std::io::stdin().is_terminal();
+    // A command or a script must not run twice.
+    let may_reopen = tty && command.is_empty();
     let command = if command.is_empty() { script(DEFAULT_SHELL, "sh") } else { command };
     let mut entry = with_known_models(args.inline.workload(global)?, global).await?;
     NameArg::generated("shell").apply(&mut entry);
@@ -82,16 +90,26 @@ pub async fn run(mut args: Args, global: &Global, out: &Out) -> anyhow::Result<(
     let submitted = progress::with_spinner("waiting for the server", client.submit(&entry)).await?;
     let key = submitted.key();
     submitted.warnings.iter().for_each(|warning| out.warn(warning));
-    let options = ExecOptions { command, stdin: true, tty: std::io::stdin().is_terminal(), ..ExecOptions::default() };
+    let console = Console::new(ExecOptions { command, stdin: true, tty, ..ExecOptions::default() });
+    let beat = ExecOptions { command: script(BEAT, &heartbeat), stdin: true, ..ExecOptions::default() };
     let session = async {
         wait::until_running(&client, &key, out).await?;
+        // Without it, the workload would end under its user's hands.
+        let first = client.exec(&key, &beat).await?;
         tokio::select! {
-            ended = interact(&client, &key, &options, out) => ended,
-            never = keep_alive(&client, &key, &heartbeat) => match never {},
+            end = converse(console, may_reopen, &client, &key, out) => end,
+            never = keep_alive(first, &client, &key, &beat) => match never {},
         }
     };
     let ended = tokio::select! {
-        ended = Box::pin(session) => ended,
+        end = Box::pin(session) => match end {
+            Ok(None) => {
+                let name = &key.name;
+                let text = format!("the connection to {name} is lost; if it still runs, you have 5 minutes for `tidewater cp`");
+                return Err(Failure::Workload(text).into());
+            }
+            end => end.and_then(|end| pass_on(end, &key)),
+        },
         () = interrupt.wait() => Err(Failure::Remote(130).into()),
         _ = hangup.recv() => Err(Failure::Remote(129).into()),
     };
@@ -104,19 +122,56 @@ pub async fn run(mut args: Args, global: &Global, out: &Out) -> anyhow::Result<(
     ended
 }
 
-async fn keep_alive(client: &Client, key: &WorkloadKey, heartbeat: &str) -> std::convert::Infallible {
-    let options = ExecOptions { command: script(BEAT, heartbeat), stdin: true, ..ExecOptions::default() };
-    loop {
-        // A failure is the terminal's too, which reports it.
-        if let Ok(execution) = Box::pin(client.exec(key, &options)).await {
-            let (beats, input) = mpsc::channel(1);
-            let beat = async {
-                while beats.send(ExecInput::Data(b"\n".into())).await.is_ok() {
-                    tokio::time::sleep(BEAT_INTERVAL).await;
+/// Runs the command. Returns `None` if its connection is lost for good.
+async fn converse(
+    mut console: Console,
+    may_reopen: bool,
+    client: &Client,
+    key: &WorkloadKey,
+    out: &Out,
+) -> anyhow::Result<Option<CommandEnd>> {
+    let mut end = console.run(client, key, out).await?;
+    while end.is_none() && may_reopen {
+        out.warn("the connection has ended, as it does when a token expires: opening a new shell");
+        let mut tries = 0;
+        end = loop {
+            tokio::time::sleep(PAUSE).await;
+            tries += 1;
+            match console.run(client, key, out).await {
+                Ok(end) => break end,
+                Err(error) if tries == TRIES || client.get(key).await.is_ok_and(|object| is_terminal(&object)) => {
+                    out.error(&format!("{error:#}"));
+                    return Ok(None);
                 }
-            };
-            let _ = tokio::join!(execution.run(input, |_| Ok::<_, ()>(())), beat);
+                Err(_) => {}
+            }
+        };
+    }
+    Ok(end)
+}
+
+async fn keep_alive(
+    mut execution: Execution,
+    client: &Client,
+    key: &WorkloadKey,
+    options: &ExecOptions,
+) -> std::convert::Infallible {
+    let (beats, mut input) = mpsc::channel(1);
+    loop {
+        let beat = async {
+            while beats.send(ExecInput::Data(b"\n".into())).await.is_ok() {
+                tokio::time::sleep(BEAT_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            _ = execution.run(&mut input, |_| Ok::<_, ()>(())) => {}
+            () = beat => {}
         }
-        tokio::time::sleep(BEAT_INTERVAL).await;
+        execution = loop {
+            tokio::time::sleep(PAUSE).await;
+            if let Ok(next) = Box::pin(client.exec(key, options)).await {
+                break next;
+            }
+        };
     }
 }

@@ -25,17 +25,13 @@ pub fn pass_input(mut source: impl Read + Send + 'static, input: Sender<ExecInpu
 }
 
 /// Passes on the terminal's size, and each change of it.
-pub fn pass_sizes(input: Sender<ExecInput>) -> std::io::Result<()> {
+pub async fn pass_sizes(input: &Sender<ExecInput>) -> std::io::Result<std::convert::Infallible> {
     let mut changes = signal(SignalKind::window_change())?;
-    tokio::spawn(async move {
-        while let Ok(size) = tcgetwinsize(std::io::stdin()) {
-            let size = TerminalSize { width: size.ws_col, height: size.ws_row };
-            if input.send(ExecInput::Resize(size)).await.is_err() || changes.recv().await.is_none() {
-                return;
-            }
-        }
-    });
-    Ok(())
+    loop {
+        let size = tcgetwinsize(std::io::stdin())?;
+        let _ = input.send(ExecInput::Resize(TerminalSize { width: size.ws_col, height: size.ws_row })).await;
+        changes.recv().await;
+    }
 }
 
 /// While it exists, the terminal passes each key on at once, also Ctrl-C.

@@ -27,9 +27,9 @@ fn url(server: &Url, path: &[&str]) -> Url {
     url
 }
 
-/// Returns true if the server has not begun to handle a request.
+/// Returns true if a coordinator has not begun to handle a request. A proxy's error says nothing about that.
 fn is_declined(error: &ClientError) -> bool {
-    matches!(error, ClientError::Refused { status, .. } if matches!(status.code, 429 | 503))
+    matches!(error, ClientError::Refused { status, .. } if matches!(status.reason.as_str(), "TooManyRequests" | "ServiceUnavailable"))
 }
 
 /// A complete response.

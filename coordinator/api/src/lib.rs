@@ -324,6 +324,7 @@ async fn wrap_request(State(api): State<Api>, mut request: Request, next: Next) 
     DefaultBodyLimit::max(max_body).apply(&mut request);
     let counted = metrics::RequestTimer::begin(&request);
     let span = counted.span();
+    let is_upgrade = request.headers().contains_key(axum::http::header::UPGRADE);
     let response = async {
         match (&api.settings().gate, origin::check(&request, &api.settings().allowed_hosts)) {
             (_, Err(refused)) => refused.into_response(),
@@ -333,7 +334,9 @@ async fn wrap_request(State(api): State<Api>, mut request: Request, next: Next) 
     };
     let response = AssertUnwindSafe(response).catch_unwind().unwrap_or_else(|_| ApiError::Internal.into_response());
     let response = tokio::time::timeout(limit, response.instrument(span.clone())).await.unwrap_or_else(|_| {
-        ApiError::Unavailable(format!("no response within {}", format::span(limit.as_millis() as u64))).into_response()
+        let text = format!("no response within {}", format::span(limit.as_millis() as u64));
+        // Clients repeat a request after status 503, and a command must not run twice.
+        if is_upgrade { ApiError::Conflict(text) } else { ApiError::Unavailable(text) }.into_response()
     });
     span.record("status", response.status().as_u16());
     span.in_scope(|| tracing::debug!("responded"));

@@ -170,8 +170,8 @@ impl CodeStore {
 
     async fn register_here(&self, namespace: &Namespace, index: &Index) -> Result<Vec<u32>, CodeError> {
         match self.0.store.register(namespace, index).await {
-            Err(CodeError::Full { .. }) => {
-                self.make_room().await?;
+            Err(CodeError::Full { what, .. }) => {
+                self.make_room((what == store::OWN_LIMIT).then_some(namespace)).await?;
                 self.0.store.register(namespace, index).await
             }
             registered => registered,

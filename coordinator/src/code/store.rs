@@ -16,6 +16,8 @@ use tokio::sync::RwLock;
 
 use super::{CodeError, CodeSettings};
 
+/// The place that is full if a namespace has reached its own limit.
+pub(super) const OWN_LIMIT: &str = "its namespace";
 /// The store's folder in a replica's data directory.
 pub const FOLDER: &str = "code";
 /// The space that code leaves free on the disk, for Raft's log and snapshots.
@@ -164,11 +166,7 @@ impl Store {
         let used = self.lock_used();
         let own = used.get(namespace).copied().unwrap_or(0);
         let limits = [
-            (
-                self.settings.max_bytes_of_namespace.saturating_sub(own),
-                "its namespace",
-                "raise --max-code-of-namespace",
-            ),
+            (self.settings.max_bytes_of_namespace.saturating_sub(own), OWN_LIMIT, "raise --max-code-of-namespace"),
             (self.settings.max_bytes.saturating_sub(used.values().sum()), "the store", "raise --max-code"),
             (free.saturating_sub(RESERVE), "a coordinator's disk", "enlarge it"),
         ];
@@ -179,7 +177,11 @@ impl Store {
     }
 
     /// Deletes the indexes that are neither in use nor younger than `expiry`, and the chunks that no other lists.
-    pub(super) async fn sweep(&self, in_use: &BTreeSet<Location>, expiry: Duration) -> Result<(), CodeError> {
+    pub(super) async fn sweep(
+        &self,
+        in_use: &BTreeSet<Location>,
+        expiry: impl Fn(&Namespace) -> Duration + Copy,
+    ) -> Result<(), CodeError> {
         let mut indexes = BTreeMap::new();
         // Usually nothing has expired, and then no upload has to wait.
         let mut has_garbage = !self.garbage(in_use, expiry, &mut indexes).await?.is_empty();
@@ -207,7 +209,7 @@ impl Store {
     async fn garbage(
         &self,
         in_use: &BTreeSet<Location>,
-        expiry: Duration,
+        expiry: impl Fn(&Namespace) -> Duration,
         indexes: &mut BTreeMap<Location, Index>,
     ) -> Result<Vec<(Location, u64)>, CodeError> {
         let listed: Vec<ObjectMeta> = self.objects.list(None).try_collect().await?;
@@ -220,7 +222,8 @@ impl Store {
         }
         *self.lock_used() = used;
         let is_kept = |(location, stored): &(&Location, &ObjectMeta)| {
-            location.kind == ContentKind::Index && (in_use.contains(*location) || age(stored) < expiry)
+            location.kind == ContentKind::Index
+                && (in_use.contains(*location) || age(stored) < expiry(&location.namespace))
         };
         let kept = Vec::from_iter(all.iter().filter(is_kept).map(|(location, _)| location.clone()));
         for location in kept {

@@ -36,9 +36,9 @@ async fn sweep_keeps_used_and_recent_code() {
     let unused = upload(&store, "a", &[b"shared", b"unused"]).await.unwrap();
     let stranger = folder.path().join(FOLDER).join("notes.txt");
     std::fs::write(&stranger, "not ours").unwrap();
-    store.sweep(&[].into(), DAY).await.unwrap();
+    store.sweep(&[].into(), |_| DAY).await.unwrap();
     store.get(&unused).await.unwrap();
-    store.sweep(&[used].into(), Duration::ZERO).await.unwrap();
+    store.sweep(&[used].into(), |_| Duration::ZERO).await.unwrap();
     assert!(matches!(store.get(&unused).await, Err(CodeError::Gone)));
     assert_eq!(store.register(&namespace("a"), &index(&[b"shared", b"used", b"unused"])).await.unwrap(), [2]);
     assert!(stranger.exists());
@@ -51,7 +51,7 @@ async fn sweep_deletes_more_than_one_batch() {
     let chunks = folder.path().join(FOLDER).join("a/chunks");
     std::fs::create_dir_all(&chunks).unwrap();
     (0..1_100_u32).for_each(|number| std::fs::write(chunks.join(Digest::of(&number.to_be_bytes()).hex()), "").unwrap());
-    store.sweep(&[].into(), DAY).await.unwrap();
+    store.sweep(&[].into(), |_| DAY).await.unwrap();
     assert_eq!(std::fs::read_dir(chunks).unwrap().count(), 0);
 }
 
@@ -66,7 +66,7 @@ async fn limits_refuse_code_before_its_upload() {
         assert!(refused.ends_with(flag), "{refused}");
         assert!(store.put(&namespace(name), ContentKind::Chunk, vec![2; 100_000].into()).await.is_err());
     }
-    store.sweep(&[].into(), Duration::ZERO).await.unwrap();
+    store.sweep(&[].into(), |_| Duration::ZERO).await.unwrap();
     upload(&store, "b", &[&[2; 100_000]]).await.unwrap();
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use engine::State;
 use protocol::code::ContentKind;
+use protocol::ids::Namespace;
 use tokio::time::Instant;
 
 use super::{CodeError, CodeStore, Location};
@@ -55,7 +56,7 @@ impl CodeStore {
                 // Chunks whose index is still missing here would count as garbage.
                 if is_complete && swept.is_none_or(|at| at.elapsed() > SWEEP_INTERVAL.min(expiry)) {
                     swept = Some(Instant::now());
-                    if let Err(error) = self.sweep(expiry).await {
+                    if let Err(error) = self.sweep(|_| expiry).await {
                         tracing::error!(%error, "expired code can't be deleted");
                     }
                 }
@@ -69,13 +70,17 @@ impl CodeStore {
         Ok(tokio::task::spawn_blocking(move || in_use(&state)).await.expect("reading the state does not panic"))
     }
 
-    async fn sweep(&self, expiry: Duration) -> Result<(), CodeError> {
+    async fn sweep(&self, expiry: impl Fn(&Namespace) -> Duration + Copy) -> Result<(), CodeError> {
         self.0.store.sweep(&self.in_use().await?, expiry).await
     }
 
-    /// Deletes unused code early.
-    pub(super) async fn make_room(&self) -> Result<(), CodeError> {
-        self.sweep(EXPIRY_WHEN_FULL.min(Duration::from_millis(self.0.expiry.0))).await
+    /// Deletes unused code early: that of one namespace, or of all.
+    pub(super) async fn make_room(&self, only: Option<&Namespace>) -> Result<(), CodeError> {
+        let usual = Duration::from_millis(self.0.expiry.0);
+        self.sweep(
+            |namespace| if only.is_none_or(|full| full == namespace) { usual.min(EXPIRY_WHEN_FULL) } else { usual },
+        )
+        .await
     }
 
     /// Copies what this replica lacks of an archive from the others.

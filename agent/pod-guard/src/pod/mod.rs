@@ -21,7 +21,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-pub use code::BAD_CODE;
+pub use code::{BAD_CODE, JARS};
 pub use command::FENCED;
 
 use crate::messages::Key;

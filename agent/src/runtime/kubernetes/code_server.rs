@@ -15,6 +15,8 @@ const MAX_TRANSFERS: usize = 32;
 const MAX_OF_ATTEMPT: usize = 8;
 /// How long a pod may take to receive a chunk.
 const SEND_TIME: Duration = Duration::from_secs(30);
+/// How often a pod that waits for its turn is told so, with a length of 0.
+const WAIT_NOTICE: Duration = Duration::from_secs(20);
 
 static TRANSFERS: Semaphore = Semaphore::const_new(MAX_TRANSFERS);
 
@@ -32,10 +34,18 @@ impl OfferedCode {
 
     /// Sends the index and all chunks. After an error, the pod asks again.
     pub(super) async fn send(&self, stream: &mut TcpStream) -> Result<(), CodeError> {
-        let _own_turn = self.transfers.acquire().await;
-        // An agent that has just taken over has an empty cache.
-        let index = self.code.fetch(|_| async {}).await?;
-        let _turn = TRANSFERS.acquire().await;
+        let mut turn = std::pin::pin!(async {
+            let own_turn = self.transfers.acquire().await;
+            // An agent that has just taken over has an empty cache.
+            let index = self.code.fetch(|_| async {}).await?;
+            Ok::<_, CodeError>((index, own_turn, TRANSFERS.acquire().await))
+        });
+        let (index, _own_turn, _turn) = loop {
+            match tokio::time::timeout(WAIT_NOTICE, &mut turn).await {
+                Ok(turn) => break turn?,
+                Err(_) => write(stream, &[0; 4]).await?,
+            }
+        };
         let text = index.to_bytes();
         write(stream, &[&(text.len() as u32).to_be_bytes()[..], &text].concat()).await?;
         for chunk in index.chunks {

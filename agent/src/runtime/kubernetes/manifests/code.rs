@@ -2,7 +2,7 @@
 //! workload's own image needs no tools.
 
 use code_archive::DIRECTORY_VARIABLE;
-use pod_guard::pod::{ADDRESS, CODE, KEY};
+use pod_guard::pod::{ADDRESS, CODE, JARS, KEY};
 use protocol::control::GroupPlacement;
 use serde_json::{Value, json};
 
@@ -16,7 +16,17 @@ use crate::guard::plan::MARK;
 /// The mount path of the volume. No image has files there.
 const FOLDER: &str = "/tidewater-work";
 /// The code's directory in all containers.
-pub(super) const DIRECTORY: &str = "/tidewater-work/code";
+const DIRECTORY: &str = "/tidewater-work/code";
+
+/// Returns the path in a pod at which Spark finds a file of the code.
+pub(super) fn path_for_spark(file: &str) -> String {
+    let file = file.trim_start_matches("./");
+    if file.ends_with(".jar") && !file.contains('/') {
+        format!("{FOLDER}/{JARS}/{file}")
+    } else {
+        format!("{DIRECTORY}/{file}")
+    }
+}
 
 impl Layout<'_> {
     /// Mounts the code in all containers. It becomes the working directory of the first one, unless that states its own.

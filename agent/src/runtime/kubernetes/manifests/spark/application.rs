@@ -47,7 +47,7 @@ impl Application<'_> {
     pub(super) fn main(&self) -> String {
         let main = &self.spec.main;
         match self.layout.order.spec.code.is_some() && !main.starts_with('/') && !main.contains(':') {
-            true => format!("local://{}/{main}", super::super::code::DIRECTORY),
+            true => format!("local://{}", super::super::code::path_for_spark(main)),
             false => main.clone(),
         }
     }

@@ -47,7 +47,14 @@ pub async fn post(
             view.state.check_workload(&session.rights, "open this dashboard", Role::Submitter, &workload.key)
         };
         session.as_deref().map_or(Ok(()), check)?;
-        Ok::<_, ApiError>((framework(workload)?, Destination::of(workload, NOUN)?))
+        let framework = framework(workload)?;
+        // A program that is run through Ray's dashboard could use the tokens, which name the submitter.
+        if let Some(session) =
+            session.as_deref().filter(|_| framework == Framework::Ray && !workload.spec.tokens.is_empty())
+        {
+            super::enter::check_entry(view.state, session, workload)?;
+        }
+        Ok::<_, ApiError>((framework, Destination::of(workload, NOUN)?))
     });
     let (framework, destination) = found.await?.ok_or_else(|| no_workload(&key))??;
     let mut tunnel = destination.open(&api, None).await?;

@@ -142,7 +142,7 @@ async fn admit(api: &Api, key: WorkloadKey, worker: Option<u32>, noun: &'static 
     found.await?.ok_or_else(|| no_workload(&key))?
 }
 
-fn check_entry(state: &State, session: &Session, workload: &Workload) -> Result<(), ApiError> {
+pub(super) fn check_entry(state: &State, session: &Session, workload: &Workload) -> Result<(), ApiError> {
     let key = &workload.key;
     state.check_workload(&session.rights, "enter this workload", Role::Submitter, key)?;
     let submitter = workload.submitter.as_ref().map(|submitter| submitter.qualified_name());

@@ -57,6 +57,10 @@ class ClientTest(unittest.TestCase):
         self.assertEqual(sorted(job.logs(follow=True)), ["workers-0 | 5000001", "workers-1 | 5000001"])
         self.assertEqual(list(job.wait().logs(worker=1, tail=1)), ["5000001"])
 
+    def test_followed_tail_has_the_last_lines_of_each_member(self):
+        job = self.submit(tw.batch("seq 5", count=2)).wait()
+        self.assertEqual(sorted(job.logs(follow=True, tail=1)), ["workers-0 | 5", "workers-1 | 5"])
+
     def test_array_runs_before_its_dependent(self):
         sweep = self.submit(tw.batch("echo task $TIDEWATER_ARRAY_INDEX"), array=range(2, 7, 2), parallelism=2)
         self.submit(tw.batch("true"), after=[sweep]).wait()

@@ -1,7 +1,10 @@
 """A workload that was submitted."""
 
 import codecs
+import io
+import re
 import time
+from collections import Counter
 from collections.abc import Iterator
 from typing import Any, cast
 
@@ -13,8 +16,7 @@ from .transport import ROOT, Query, Transport, segment
 ENDED = ("Succeeded", "Failed", "Cancelled")
 # After this time without output, a followed log is opened again, in case its coordinator is gone. In seconds.
 SILENCE = 300.0
-# The number of bytes by which a log is recognised when it is opened again.
-HEAD = 4096
+MEMBER = re.compile(r"(?:\S+ \| )?")
 PAGE = 500
 
 
@@ -33,6 +35,12 @@ def pauses() -> Iterator[float]:
     while True:
         yield pause
         pause = min(1.5 * pause, 2.0)
+
+
+def member_of(line: str) -> str:
+    """Returns the prefix of a line in the log of several members, or an empty text."""
+    prefix = MEMBER.match(line)
+    return prefix[0] if prefix else ""
 
 
 class Workload:
@@ -109,33 +117,33 @@ class Workload:
         """Yields the lines of its latest attempt's log, without their newlines.
 
         With `follow`, it waits for the start, goes on with later attempts, and ends with the workload. `tail` selects
-        the last lines of each member.
+        the last lines of each member. Each update of a progress bar is a line.
         """
         query = {"worker": worker, "tailLines": tail}
-        decoder = codecs.getincrementaldecoder("utf-8")("replace")
+        if follow:
+            yield from self._follow(query)
+            return
+        try:
+            yield from self._lines(query)
+        except ConnectionError as error:
+            raise Unreachable(str(error)) from error
+
+    def _lines(self, query: Query) -> Iterator[str]:
+        decoder = io.IncrementalNewlineDecoder(codecs.getincrementaldecoder("utf-8")("replace"), translate=True)
         parts: list[str] = []
-        for chunk in self._follow(query) if follow else self._read(query):
+        for chunk in self._transport.stream(f"/logs/{segment(self.namespace)}/{segment(self.name)}", query, SILENCE):
             *ends, rest = decoder.decode(chunk).split("\n")
             for end in ends:
                 yield "".join([*parts, end])
                 parts.clear()
             parts.append(rest)
         if last := "".join(parts) + decoder.decode(b"", final=True):
-            yield last
-
-    def _open_log(self, query: Query) -> Iterator[bytes]:
-        return self._transport.stream(f"/logs/{segment(self.namespace)}/{segment(self.name)}", query, SILENCE)
-
-    def _read(self, query: Query) -> Iterator[bytes]:
-        try:
-            yield from self._open_log(query)
-        except ConnectionError as error:
-            raise Unreachable(str(error)) from error
+            yield last.removesuffix("\n")
 
     def _attempts(self) -> dict[int, types.WorkloadStatusAttempt]:
         return {attempt["id"]["number"]: attempt for attempt in self.status.get("attempts", [])}
 
-    def _follow(self, query: Query) -> Iterator[bytes]:
+    def _follow(self, query: Query) -> Iterator[str]:
         if {"array", "schedule"} & set(self.refresh().manifest["spec"]):
             raise ValueError(f"{self.name} has no log of its own: read that of a task or a run")
         first = max(self._attempts(), default=1)
@@ -154,25 +162,31 @@ class Workload:
             # All lines of an attempt that begins later are new.
             query = {**query, "tailLines": None}
 
-    def _follow_attempt(self, number: int, query: Query) -> Iterator[bytes]:
-        """Reads the log from its start after each lost connection, and skips what was yielded before."""
-        head = b""
-        length = 0
+    def _follow_attempt(self, number: int, query: Query) -> Iterator[str]:
+        """Reads the log from its start after each lost connection, and skips the lines that were yielded before.
+
+        They are counted for each member, because the members of a log may come in another order each time.
+        """
+        whole = {**query, "attempt": number, "tailLines": None}
+        seen = None if query["tailLines"] is not None else Counter[str]()
+        first_lines: dict[str, str] = {}
         for pause in pauses():
-            position = 0
+            read = Counter[str]()
             is_complete = True
             try:
-                for chunk in self._open_log({**query, "attempt": number, "follow": "true"}):
-                    known = head[position : position + len(chunk)]
-                    if not chunk.startswith(known):
+                if seen is None:
+                    tail = Counter(map(member_of, self._lines({**query, "attempt": number})))
+                    seen = Counter(map(member_of, self._lines(whole))) - tail
+                for line in self._lines({**whole, "follow": "true"}):
+                    member = member_of(line)
+                    read[member] += 1
+                    if read[member] == 1 and first_lines.setdefault(member, line) != line:
                         # It is another log now, so skipping would lose lines.
-                        chunk = head[:position] + chunk
-                        head, length, position = b"", 0, 0
-                    fresh = chunk[length - position :]
-                    position += len(chunk)
-                    length += len(fresh)
-                    head += fresh[: HEAD - len(head)]
-                    yield fresh
+                        first_lines[member] = line
+                        seen[member] = 0
+                    if read[member] > seen[member]:
+                        seen[member] = read[member]
+                        yield line
             except ConnectionError:
                 is_complete = False
             except Unreachable:
@@ -183,7 +197,6 @@ class Workload:
             attempt = self.refresh()._attempts().get(number)
             if is_complete and (attempt is None or "endedAt" in attempt):
                 return
-            query = {**query, "tailLines": None}
             time.sleep(pause)
 
     def _row(self) -> Row:

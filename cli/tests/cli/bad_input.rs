@@ -51,7 +51,7 @@ fn get_nodes_requires_cluster_and_rejects_watch() {
 fn unknown_field_error_suggests_closest_match() {
     assert_eq!(
         with("  batch:", "  prioritty: 3\n  batch:"),
-        "error: m.yaml:5:3: spec.prioritty: unknown field: did you mean priority? (known here: pool, priority, preemptible, ray, spark, batch, manifest, placement, data, retries, env, workingDir, dependsOn, expectedDuration, checkpointInterval, idleTimeout, ttlAfterFinished, onClusterLoss, failoverAfter, secrets, tokens, objects, gracePeriod, volumes, podTemplate, array, timeLimit, hold, schedule)\n"
+        "error: m.yaml:5:3: spec.prioritty: unknown field: did you mean priority? (known here: pool, priority, preemptible, ray, spark, batch, manifest, placement, data, retries, env, workingDir, dependsOn, expectedDuration, checkpointInterval, idleTimeout, ttlAfterFinished, onClusterLoss, failoverAfter, secrets, tokens, objects, gracePeriod, volumes, podTemplate, array, timeLimit, hold, schedule, code)\n"
     );
     assert_eq!(
         with("cpu: 1", "cpus: 1"),
@@ -248,7 +248,7 @@ fn command_line_arguments_are_validated() {
     for (args, named) in [
         (&["--gpus", "3", "--priority", "50", "--", "echo", "hi"][..], &["--gpus", "--priority", "COMMAND"][..]),
         (&["--gpus", "1", "--gpu", "H100"], &["--gpus", "--gpu <"]),
-        (&["--env", "A=b"], &["--env"]),
+        (&["--image", "a"], &["--image"]),
         (&["--", "echo"], &["COMMAND"]),
     ] {
         let told = said(&[&["submit", "-f", "x"], args].concat());

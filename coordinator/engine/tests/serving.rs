@@ -230,7 +230,7 @@ fn pods_with_new_needs_get_a_new_group() {
 #[test]
 fn new_group_takes_a_model_with_quota() {
     for (limited, other) in [("H100", "L4"), ("L4", "H100")] {
-        let mut world = World::roomy(&format!("{limited}=0/0"));
+        let mut world = World::roomy(&format!("gpu/{limited}=0/0"));
         world.start_small(NAME);
         world.revise(1, 1).unwrap();
         world.report(&[("replicas", 1), ("replicas-r1", 1)], vec![]);

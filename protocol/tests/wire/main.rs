@@ -130,6 +130,7 @@ fn newer_messages_decode_unless_incompatible() {
 fn wire_schema_is_backward_compatible() {
     let mut schema = Schema::default();
     schema.add::<AgentMessage>().add::<CoordinatorMessage>().add::<Opening>().add::<PageAnswer>();
+    schema.add::<protocol::code::CodeRequest>().add::<protocol::code::CodeAnswer>();
     schema.add::<NodeFrame>().add::<NodeOrder>().add::<NodeToken>().add::<TokenRequest>().add::<TokenAnswer>();
     schema.add::<CertificateNotice>();
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("wire-schema.txt");

@@ -99,6 +99,9 @@ fn expected(route: &Route) -> (&'static str, Object) {
         ("POST", "…/W/{name}/dashboard" | "…/submissions" | "…/namespaces/submissions") => {
             ("submitter", Object::Workload)
         }
+        // None of the users has submitted it.
+        (_, "…/W/{name}/exec" | "…/W/{name}/attach" | "…/W/{name}/portforward") => ("admin", Object::Workload),
+        ("POST" | "PUT", "/code") => ("submitter", Object::Namespace),
         ("GET", "…/W/{name}/tasks") => ("viewer", Object::Workload),
         ("POST", "…/W/{name}/rerun" | "…/W/{name}/tasks/cancel") => ("submitter", Object::Workload),
         ("POST", "…/W/{name}/forget" | "…/W/{name}/resume") => ("operator", Object::Workload),
@@ -155,7 +158,7 @@ fn request(route: &Route, event: &str) -> (String, Value) {
         (_, "revocations") => ("", json!({"identity": "cluster/east"})),
         ("create", "workloads") => ("", json!({"kind": "List", "items": [new]})),
         (_, "namespaces") => ("", json!({"metadata": {"name": "team-a"}})),
-        ("get", "pods") => ("train-0", Value::Null),
+        ("get" | "exec" | "attach" | "portforward", "pods") => ("train-0", Value::Null),
         (_, "events") => (event, Value::Null),
         _ if VIEWS.iter().any(|(_, plural)| *plural == kind) => {
             (kind, native(kind, if route.verb == "create" { "new" } else { kind }))
@@ -220,10 +223,12 @@ async fn send(site: &Site, token: &str, route: &Route, query: &str) -> (u16, Str
         }
         return (events.code, text);
     }
-    if route.kind == "dashboards" || route.kind == "backups" {
+    if route.kind == "dashboards" || route.kind == "backups" || route.enters_a_job() {
         let bearer = format!("Bearer {token}");
-        let headers =
-            [("authorization", bearer.as_str()), ("connection", "upgrade"), ("upgrade", api::dashboard::PROTOCOL)];
+        let is_stream = route.kind == "pods" || route.verb == "exec";
+        let protocol = if is_stream { "SPDY/3.1" } else { api::dashboard::PROTOCOL };
+        let headers = [("authorization", bearer.as_str()), ("connection", "upgrade"), ("upgrade", protocol)];
+        let path = format!("{path}?command=true&port=80");
         return (site.api.stream_with(route.method.as_str(), &path, &headers).await.code, String::new());
     }
     let path = format!("{path}{}", if path.contains('?') { query.replace('?', "&") } else { query.into() });

@@ -29,6 +29,12 @@ tidewater cp 'job:my files' back
 tidewater cp 'job:my files/sub/-x' renamed
 cmp 'back/my files/sub/-x' random
 cmp renamed random
+tidewater exec job -- ln -s 'my files/sub/-x' last
+tidewater cp job:last renamed
+[ ! -L renamed ]
+cmp renamed random
+tidewater cp job: everything
+cmp everything/last random
 fails 1 missing tidewater cp job:missing .
 
 tidewater port-forward job ":$PORT" >forwarded &
@@ -104,6 +110,12 @@ for command in 'exec job -- true' 'cp job:x .' 'port-forward job :80'; do
   fails 1 'only its submitter' as "$colleague" $command
   fails 1 'namespaces: [team-a]' as "$stranger" $command
 done
+cat >ray.yaml <<'END'
+{apiVersion: tidewater.dev/v1, kind: Workload, metadata: {name: ray}, spec: {hold: true,
+ tokens: [{audience: vault, mountPath: /run/vault}], ray: {entrypoint: 'true', head: {cpu: 1, memory: 2Gi}}}}
+END
+tidewater -n team-a submit -f ray.yaml
+fails 1 'only its submitter' as "$colleague" dashboard ray
 fails 1 'only its submitter' $KUBECTL -n team-a --token "$colleague" --user nobody exec job-0 -- true
 
 as "$owner" exec job -- sh -c 'echo $$; exec sleep 600' >pid 2>error &

@@ -70,6 +70,18 @@ pub fn get_code_and_commands(test_env: &TestEnvironment) -> anyhow::Result<TestR
     stage.end()
 }
 
+/// Spark copies a jar into its working directory. The class is one of its own libraries'.
+const JAR: &str = r#"
+mkdir java && echo >java/empty && python3 -m zipfile --create java/app.jar java/empty
+cat >java.yaml <<END
+{apiVersion: tidewater.dev/v1, kind: Workload, metadata: {name: java}, spec: {code: java, spark: {
+  image: "$SPARK_IMAGE", main: app.jar, class: org.apache.hadoop.util.VersionInfo,
+  driver: {cpu: 1, memory: 1Gi}, executors: {name: executors, count: 1, cpu: 1, memory: 1Gi}}}}
+END
+tidewater submit -f java.yaml --wait
+has "$(tidewater logs java)" 'Compiled by'
+"#;
+
 /// The example runs with real KubeRay and Spark's operator, and its stages share a volume.
 pub fn run_the_pipeline(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     let stage = stage(test_env, &[Image::Ray, Image::Spark], &[Component::KubeRay, Component::SparkOperator])?;
@@ -88,5 +100,6 @@ pub fn run_the_pipeline(test_env: &TestEnvironment) -> anyhow::Result<TestResult
         .with("RAY_IMAGE", Image::Ray.reference());
     laptop.patience = Duration::from_secs(1_200);
     python::run_pipeline(&laptop).map_err(|error| error.context(stage.state()))?;
+    laptop.run(JAR)?;
     stage.end()
 }

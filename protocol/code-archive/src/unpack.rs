@@ -87,28 +87,40 @@ impl Unpacker<'_> {
         let is_executable = entry.header().mode()? & 0o100 != 0;
         let is_private = self.name.is_some() && entry.header().mode()? & 0o044 == 0;
         let mode = self.mask & if is_executable { 0o777 } else { 0o666 } & if is_private { 0o700 } else { 0o777 };
-        let create = || {
-            let file = File::create_new(cleared(&path)?)?;
-            file.set_permissions(Permissions::from_mode(mode)).map(|()| file)
-        };
         match entry.header().entry_type() {
             EntryType::Directory => self.directory(&path),
             EntryType::Symlink => symlink(link, cleared(&path)?),
-            EntryType::Regular => match io::copy(entry, &mut create()?)? == entry.size() {
+            EntryType::Regular => self.write(&path, mode, |file| match io::copy(entry, file)? == entry.size() {
                 true => Ok(()),
                 false => Err(io::Error::new(ErrorKind::UnexpectedEof, "the archive ends within it")),
-            },
+            }),
             // In code, hard links could multiply its size.
             EntryType::Link if self.name.is_some() => {
                 let original = self.resolve(&link)?;
                 if !fs::symlink_metadata(&original)?.is_file() {
                     return Err(invalid("it is a hard link to something that is no file".into()));
                 }
-                io::copy(&mut File::open(original)?, &mut create()?).map(drop)
+                self.write(&path, mode, |file| io::copy(&mut File::open(original)?, file).map(drop))
             }
             EntryType::Fifo | EntryType::Char | EntryType::Block if self.name.is_some() => Ok(()),
             _ => Err(invalid("it is neither a file, a directory nor a symbolic link".into())),
         }
+    }
+
+    /// Creates a file. In a copy, an existing one is only replaced by a complete one, which gets its permissions.
+    fn write(&self, path: &Path, mode: u32, fill: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
+        let create = |path, mode| {
+            let mut file = File::create_new(cleared(path)?)?;
+            file.set_permissions(Permissions::from_mode(mode))?;
+            fill(&mut file)
+        };
+        if self.name.is_none() {
+            return create(path, mode);
+        }
+        let existing = fs::symlink_metadata(path).ok().filter(fs::Metadata::is_file);
+        let partial = path.with_file_name(format!(".tidewater-{}.part", std::process::id()));
+        let written = create(&partial, existing.map_or(mode, |file| file.permissions().mode() & 0o777));
+        written.and_then(|()| fs::rename(&partial, path)).inspect_err(|_| drop(fs::remove_file(&partial)))
     }
 
     /// Returns the place of a path in the target, and creates the directories above it.
@@ -147,6 +159,20 @@ mod tests {
     use tar::{Builder, Header};
 
     use super::*;
+
+    #[test]
+    fn broken_copy_keeps_the_old_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("model");
+        fs::write(&path, "old").unwrap();
+        fs::set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
+        let whole = archive(&[(EntryType::Regular, "model", "the new one")]);
+        assert!(unpack_copy(&whole[..515], folder.path(), OsStr::new("model")).is_err());
+        assert_eq!((fs::read(&path).unwrap(), fs::read_dir(folder.path()).unwrap().count()), (b"old".to_vec(), 1));
+        unpack_copy(&whole[..], folder.path(), OsStr::new("model")).unwrap();
+        let mode = path.metadata().unwrap().permissions().mode() & 0o777;
+        assert_eq!((fs::read(&path).unwrap(), mode), (b"the new one".to_vec(), 0o600));
+    }
 
     /// Writes entries without the checks of the `tar` crate. The text is a file's content or a link's target.
     fn archive(entries: &[(EntryType, &str, &str)]) -> Vec<u8> {

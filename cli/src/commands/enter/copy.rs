@@ -17,6 +17,7 @@ use crate::args::Global;
 use crate::exit::Failure;
 use crate::render::{Out, progress};
 use crate::server::{PATIENCE_TO_READ, connect};
+use crate::shutdown::ShutdownSignal;
 
 /// The most bytes that are kept of the remote command's errors.
 const MAX_ERRORS: usize = 4096;
@@ -50,14 +51,25 @@ pub async fn run(args: Args, global: &Global, _: &Out) -> anyhow::Result<()> {
     let (workload, path, is_upload) = match (remote(&args.source), remote(&args.destination)) {
         (Some((workload, path)), None) => (workload, path, false),
         (None, Some((workload, path))) => (workload, path, true),
-        _ => return Err(Failure::input("write one local path, and one in the workload as NAME:PATH").into()),
+        _ => return Err(Failure::input(
+            "write one local path, and one in the workload as NAME:PATH; begin a local one with ./ if it has a colon",
+        )
+        .into()),
     };
     let client = connect(global, PATIENCE_TO_READ)?;
     let bar = progress::spinner("copying".to_owned());
     let copier = Copier { client, key: workload.key(global)?, member: &args.member, bar };
-    let copied = match is_upload {
-        true => Box::pin(copier.upload(Path::new(&args.source), Path::new(path))).await,
-        false => Box::pin(copier.download(Path::new(path), Path::new(&args.destination))).await,
+    let copying = async {
+        match is_upload {
+            true => Box::pin(copier.upload(Path::new(&args.source), Path::new(path))).await,
+            false => Box::pin(copier.download(Path::new(path), Path::new(&args.destination))).await,
+        }
+    };
+    // The unpacker then removes its partial file.
+    let mut signal = ShutdownSignal::new()?;
+    let copied = tokio::select! {
+        copied = copying => copied,
+        () = signal.wait() => Err(Failure::Interrupted("the copy is incomplete".into()).into()),
     };
     copier.bar.finish_and_clear();
     copied
@@ -70,9 +82,9 @@ struct Copier<'a> {
     bar: ProgressBar,
 }
 
-/// Splits a path into its directory and its name. `.` and `/` are their own directories.
+/// Splits a path into its directory and its name. `.`, `/` and `DIRECTORY/.` stand for their content.
 fn split(path: &Path) -> (&Path, &OsStr) {
-    match path.parent().zip(path.file_name()) {
+    match path.parent().zip(path.file_name()).filter(|_| !path.as_os_str().as_encoded_bytes().ends_with(b"/.")) {
         Some((parent, name)) => (if parent.as_os_str().is_empty() { Path::new(".") } else { parent }, name),
         None => (path, OsStr::new(".")),
     }
@@ -92,7 +104,11 @@ impl Copier<'_> {
             return Err(Failure::Workload(format!("{} has no directory {}", self.key, destination.display())).into());
         }
         let (directory, name) = if is_directory { (destination, split(source).1) } else { split(destination) };
-        let name = PathBuf::from(name);
+        // A file only takes the place of an old one once it is complete.
+        let partial = resolved.is_file().then(|| format!(".tidewater-{}.part", manifest::new_uid()));
+        let renaming =
+            partial.as_ref().map(|partial| [argument(directory.join(partial)), argument(directory.join(name))]);
+        let name = partial.map_or_else(|| PathBuf::from(name), PathBuf::from);
         let (reader, writer) = std::io::pipe()?;
         let writer = self.bar.wrap_write(writer);
         let packing = tokio::task::spawn_blocking(move || {
@@ -112,12 +128,25 @@ impl Copier<'_> {
             self.execute(&ExecOptions { stdin: true, ..self.member.options(command) }, input, |_| Ok(())).await?;
         // A broken pipe only says that `tar` has ended.
         match packing.await? {
-            Err(cause) if cause.kind() != std::io::ErrorKind::BrokenPipe => Err(unreadable(cause).into()),
-            _ => self.check(result),
+            Err(cause) if cause.kind() != std::io::ErrorKind::BrokenPipe => return Err(unreadable(cause).into()),
+            _ => self.check(result)?,
         }
+        let Some([from, to]) = renaming else { return Ok(()) };
+        let rename = self.member.options(vec!["mv".into(), "-f".into(), from, to]);
+        self.check(self.execute(&rename, mpsc::channel(1).1, |_| Ok(())).await?)
     }
 
     async fn download(&self, source: &Path, destination: &Path) -> anyhow::Result<()> {
+        let resolved = destination.canonicalize();
+        let destination = resolved.as_deref().unwrap_or(destination);
+        if destination == "-" || (destination.exists() && !destination.is_file() && !destination.is_dir()) {
+            let remedy = "write to a file, or use `tidewater exec NAME -- cat PATH`";
+            return Err(Failure::input(format!(
+                "{} is neither a file nor a directory: {remedy}",
+                destination.display()
+            ))
+            .into());
+        }
         let (remote_directory, remote_name) = split(source);
         if remote_name == "." && !destination.exists() {
             std::fs::create_dir(destination).with_context(|| format!("can't create {}", destination.display()))?;
@@ -174,6 +203,7 @@ impl Copier<'_> {
     }
 
     fn check(&self, (code, errors): (i32, String)) -> anyhow::Result<()> {
+        let errors = if errors.is_empty() { "the job may have ended".to_owned() } else { errors };
         let failure = || Failure::Workload(format!("the copy failed in {} with exit code {code}: {errors}", self.key));
         if code == 0 { Ok(()) } else { Err(failure().into()) }
     }

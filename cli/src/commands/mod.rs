@@ -86,8 +86,10 @@ pub async fn run(cli: Cli, out: Out) -> anyhow::Result<()> {
     {
         return Err(Failure::input("--output name is for commands that list or change workloads: use json here").into());
     }
+    // A shell applies the limit itself, because it must free its resources then.
+    let limit = cli.global.timeout.filter(|_| !matches!(cli.command, Command::Shell(_)));
     let work = Box::pin(dispatch(cli.command, cli.global.clone(), out));
-    match cli.global.timeout {
+    match limit {
         None => work.await,
         Some(limit) => match tokio::time::timeout(Duration::from_millis(limit.0), work).await {
             Ok(done) => done,

@@ -51,8 +51,7 @@ impl Selection {
     pub async fn filter(&self, client: &Client) -> anyhow::Result<Filter> {
         let mut submitter = None;
         if self.mine {
-            let user =
-                client.whoami().await.map_err(|error| anyhow::Error::new(error).context("--mine needs sign-in"))?;
+            let user = client.whoami().await.map_err(|error| anyhow::anyhow!("--mine needs sign-in: {error}"))?;
             submitter = Some(user.submitter.clone().unwrap_or_else(|| user.user.clone()));
         }
         Ok(Filter { labels: self.selector.clone().unwrap_or_default(), submitter })

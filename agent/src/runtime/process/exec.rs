@@ -47,6 +47,9 @@ pub(super) async fn open(record: GuardRecord, member: Option<String>, stream: St
         }
         Subresource::PortForward => return refused("its cluster runs plain processes: use `tidewater port-forward`"),
     }
+    if stream.container.as_ref().is_some_and(|name| name != "main") {
+        return refused("its cluster runs plain processes: leave the container out");
+    }
     let known = |offered: &&String| !stream.is_spdy && [CHANNELS_V5, CHANNELS_V4].contains(&offered.as_str());
     let Some(protocol) = stream.protocols.iter().find(known).cloned() else {
         return refused(

@@ -60,8 +60,22 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
     // A signal must not leave the terminal in raw mode.
     let mut signal = ShutdownSignal::new()?;
     tokio::select! {
-        end = Box::pin(console.run(&client, &key, out)) => pass_on(end?, &key),
+        end = Box::pin(console.run(&client, &key, out)) => {
+            let end = end?;
+            explain(end.as_ref(), &client, &key, out).await;
+            pass_on(end, &key)
+        }
         () = signal.wait() => Err(Failure::Remote(130).into()),
+    }
+}
+
+/// Says why a command was ended by a signal or lost its connection, if its workload is the reason.
+pub(super) async fn explain(end: Option<&CommandEnd>, client: &Client, key: &WorkloadKey, out: &Out) {
+    if !matches!(end, Some(CommandEnd::Exited(..=128)))
+        && let Some(status) = client.get(key).await.ok().and_then(|object| object.status)
+        && status.phase != "Running"
+    {
+        out.note(&format!("{}: {}: {}", key.name, status.phase, status.message));
     }
 }
 

@@ -10,7 +10,7 @@ use tidewater_client::{Client, ExecInput, ExecOptions, Execution};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
-use super::exec::{Console, pass_on};
+use super::exec::{Console, explain, pass_on};
 use crate::args::Global;
 use crate::commands::inline::{FrameworkArg, Inline};
 use crate::commands::submit::name::NameArg;
@@ -101,6 +101,7 @@ pub async fn run(mut args: Args, global: &Global, out: &Out) -> anyhow::Result<(
             never = keep_alive(first, &client, &key, &beat) => match never {},
         }
     };
+    let limit = global.timeout.unwrap_or(Span(0));
     let ended = tokio::select! {
         end = Box::pin(session) => match end {
             Ok(None) => {
@@ -108,8 +109,13 @@ pub async fn run(mut args: Args, global: &Global, out: &Out) -> anyhow::Result<(
                 let text = format!("the connection to {name} is lost; if it still runs, you have 5 minutes for `tidewater cp`");
                 return Err(Failure::Workload(text).into());
             }
-            end => end.and_then(|end| pass_on(end, &key)),
+            Ok(end) => {
+                explain(end.as_ref(), &client, &key, out).await;
+                pass_on(end, &key)
+            }
+            Err(error) => Err(error),
         },
+        () = tokio::time::sleep(Duration::from_millis(limit.0)), if global.timeout.is_some() => Err(Failure::TimedOut(limit).into()),
         () = interrupt.wait() => Err(Failure::Remote(130).into()),
         _ = hangup.recv() => Err(Failure::Remote(129).into()),
     };

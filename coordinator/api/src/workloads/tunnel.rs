@@ -59,7 +59,7 @@ impl Destination {
         }
         if workload.spec.array.is_some() || workload.spec.schedule.is_some() {
             return none(format!(
-                "workload {key} has no {noun} of its own: name one of its tasks or runs, which `tidewater tasks` or `tidewater \
+                "workload {key} has no {noun} of its own: name one of its tasks or runs, which `tidewater tasks -o wide` or `tidewater \
                  describe` lists"
             ));
         }

@@ -35,6 +35,13 @@ tidewater cp job:last renamed
 cmp renamed random
 tidewater cp job: everything
 cmp everything/last random
+ln -s renamed link && mkfifo pipe
+tidewater cp job:index.html link
+same "$(cat renamed)" hello
+fails 2 'neither a file' tidewater cp job:index.html pipe
+tidewater cp link job:index.html
+tidewater cp 'my files/.' job:.
+tidewater exec job -- test -f sub/-x
 fails 1 missing tidewater cp job:missing .
 
 tidewater port-forward job ":$PORT" >forwarded &
@@ -63,6 +70,9 @@ said=$(printf 'echo $((6 * 7)) $CUDA_VISIBLE_DEVICES $(cat index.html)\nexit\n' 
 [[ $said =~ 42\ [0-9A-Za-z-]+\ hello ]]
 fails 1 cancelled tidewater wait terminal
 fails 9 '' tidewater shell --env "$MARKED" -- sh -c 'exit 9' </dev/null
+fails 124 'timed out' tidewater shell --name late --gpus 8 --count 999 --timeout 1s </dev/null
+has "$(tidewater get late)" Cancelled
+fails 129 'time limit' tidewater shell --env "$MARKED" --time-limit 5s -- sleep 600 </dev/null
 tidewater shell --name waits --gpus 8 --count 999 </dev/null &
 eventually prints Queued tidewater get waits
 kill -HUP $!

@@ -19,6 +19,7 @@ PATHS = [
     "src/a.log",
     "src/x/y/z.key",
 ]
+PATHS += ["a[", "é.c"]
 PATTERNS = [
     "*.log",
     "/*.log",
@@ -38,7 +39,10 @@ PATTERNS = [
     "sp ace  ",
     "a.log/",
     "a.log\r\nb1.py\r\n",
-    "[",
+    "a[",
+    "b[[:digit:]].py",
+    "?.c",
+    "é.*",
 ]
 
 

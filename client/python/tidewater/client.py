@@ -74,6 +74,8 @@ class Client:
             fields["array"]["parallelism"] = parallelism
         if env:
             fields["env"] = {**fields.get("env", {}), **env}
+        if code == "":
+            raise ValueError('code is empty: write "." for the current directory')
         if code is not None:
             fields["code"] = upload(self._transport, self.namespace, Path(code))
         naming = "generateName" if name.endswith("-") else "name"

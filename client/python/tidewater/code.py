@@ -8,6 +8,7 @@ import os
 import stat
 import sys
 import tarfile
+import warnings
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -56,9 +57,9 @@ def _send(transport: Transport, path: str, archive: "Archive", missing: dict[str
         if missing.pop(digest, None):
             transport.request("PUT", f"{path}/{digest}", body=chunk, timeout=CHUNK_TIME)
             sent += len(chunk)
-            if total >= SHOWN_FROM:
-                end = "\r" if missing else "\n"
-                print(f"uploading code: {sent // MIB} of {total // MIB} MiB", end=end, file=sys.stderr)
+            # Once for each tenth, because this may be a log.
+            if total >= SHOWN_FROM and 10 * sent // total > 10 * (sent - len(chunk)) // total:
+                print(f"uploading code: {sent // MIB} of {total // MIB} MiB", file=sys.stderr)
     if missing:
         raise CodeError(f"a file in {archive.root} has changed meanwhile: try again, or list it in .gitignore")
 
@@ -90,6 +91,10 @@ class Archive:
         if entry.is_symlink():
             member.type = tarfile.SYMTYPE
             member.linkname = os.readlink(entry.path)
+            if os.path.isabs(member.linkname) or not Path(os.path.realpath(entry.path)).is_relative_to(self.root):
+                warnings.warn(
+                    f"the link {member.name!r} leads out of the code: its target is not uploaded", stacklevel=1
+                )
         elif entry.is_dir():
             member.type = tarfile.DIRTYPE
         else:

@@ -8,7 +8,11 @@ from pathlib import Path
 
 # Never uploaded, at any depth: the history is large, and the other has secrets.
 LEFT_OUT = (".git", ".env")
-TOKEN = re.compile(r"\\.|(?<![^/])\*\*+(?:/|$)|\[[!^]?\]?[^\]]*\]|\*+|.", re.DOTALL)
+TOKEN = re.compile(r"\\.|(?<![^/])\*\*+(?:/|$)|\[[!^]?\]?(?:\[:\w+:\]|[^\]])*\]|\*+|.", re.DOTALL)
+
+CLASSES = {"alnum": "0-9A-Za-z", "alpha": "A-Za-z", "blank": r" \t", "digit": "0-9", "lower": "a-z", "space": r"\s"}
+CLASSES |= {"cntrl": r"\x00-\x1f", "graph": "!-~", "print": " -~", "punct": r"!-/:-@\x5b-`{-~"}
+CLASSES |= {"upper": "A-Z", "xdigit": "0-9A-Fa-f"}
 
 
 @dataclass(frozen=True)
@@ -32,16 +36,23 @@ def _translate(token: str) -> str:
     if token.startswith("*"):
         return "[^/]*"
     if token.startswith("[") and len(token) > 2:
-        members = re.sub(r"^!", "^", token[1:-1]).replace("[", r"\[")
+        members = re.sub(r"\[:(\w+):\]", lambda name: CLASSES.get(name[1], ""), token[1:-1])
+        members = re.sub(r"^!", "^", members).replace("[", r"\[")
         return f"(?!/)[{members}]"
-    return "[^/]" if token == "?" else re.escape(token)
+    # To git, a pattern with an open bracket matches nothing.
+    return {"?": "[^/]", "[": "(?!)"}.get(token, re.escape(token))
+
+
+def _as_bytes(path: Path) -> str:
+    """Returns a text with one character for each byte, which is how git compares."""
+    return os.fsencode(path.as_posix()).decode("latin-1")
 
 
 def _rules(file: Path, folder: Path) -> list[Rule]:
     if not file.is_file():
         return []
     rules = []
-    for line in file.read_text(encoding="utf-8-sig", errors="surrogateescape").split("\n"):
+    for line in file.read_text(encoding="latin-1").removeprefix("\xef\xbb\xbf").split("\n"):
         text = re.sub(r"(?<!\\) +$", "", line)
         body = text.removeprefix("!").removesuffix("/")
         if not body or text.startswith("#"):
@@ -56,7 +67,7 @@ def _rules(file: Path, folder: Path) -> list[Rule]:
         except re.error:
             # Git skips a pattern that it can't read, too.
             continue
-        rules.append(Rule(folder.as_posix().rstrip("/") + "/", compiled, text.startswith("!"), text.endswith("/")))
+        rules.append(Rule(_as_bytes(folder).rstrip("/") + "/", compiled, text.startswith("!"), text.endswith("/")))
     return rules
 
 
@@ -70,10 +81,19 @@ def walk(root: Path) -> Iterator[os.DirEntry[str]]:
     return _walk(root, git, own)
 
 
+def _git_directory(folder: Path) -> Path:
+    """In a worktree or a submodule, `.git` is a file that names it."""
+    directory = folder / ".git"
+    if directory.is_file():
+        directory = folder / directory.read_text().removeprefix("gitdir:").strip()
+    common = directory / "commondir"
+    return directory / common.read_text().strip() if common.is_file() else directory
+
+
 def _enter(folder: Path, git: list[Rule], own: list[Rule]) -> tuple[list[Rule], list[Rule]]:
     if (folder / ".git").exists():
         # The rules of an outer repository end here.
-        git = _rules(folder / ".git/info/exclude", folder)
+        git = _rules(_git_directory(folder) / "info/exclude", folder)
     return git + _rules(folder / ".gitignore", folder), own + _rules(folder / ".tidewaterignore", folder)
 
 
@@ -82,7 +102,7 @@ def _walk(folder: Path, git: list[Rule], own: list[Rule]) -> Iterator[os.DirEntr
     by_precedence = (git + own)[::-1]
     for entry in sorted(os.scandir(folder), key=lambda entry: os.fsencode(entry.name)):
         is_directory = entry.is_dir(follow_symlinks=False)
-        path = Path(entry.path).as_posix()
+        path = _as_bytes(Path(entry.path))
         rule = next((rule for rule in by_precedence if rule.matches(path, is_directory)), None)
         if entry.name in LEFT_OUT or (rule and not rule.is_negated):
             continue

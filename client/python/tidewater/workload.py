@@ -119,6 +119,8 @@ class Workload:
         With `follow`, it waits for the start, goes on with later attempts, and ends with the workload. `tail` selects
         the last lines of each member. Each update of a progress bar is a line.
         """
+        if {"array", "schedule"} & set(self.manifest["spec"]):
+            raise ValueError(f"{self.name} has no log of its own: read that of `task(index)`, or of a run")
         query = {"worker": worker, "tailLines": tail}
         if follow:
             yield from self._follow(query)
@@ -144,9 +146,7 @@ class Workload:
         return {attempt["id"]["number"]: attempt for attempt in self.status.get("attempts", [])}
 
     def _follow(self, query: Query) -> Iterator[str]:
-        if {"array", "schedule"} & set(self.refresh().manifest["spec"]):
-            raise ValueError(f"{self.name} has no log of its own: read that of a task or a run")
-        first = max(self._attempts(), default=1)
+        first = max(self.refresh()._attempts(), default=1)
         waits = pauses()
         while True:
             begun = [n for n, one in self._attempts().items() if n >= first and {"runningAt", "endedAt"} & set(one)]

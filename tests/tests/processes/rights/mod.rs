@@ -454,8 +454,14 @@ impl Scenario<'_> {
 
     /// Requests each stream of Ray's head. Simulated nodes have no kubelet that could serve them.
     fn enter_pods(&self, user: &Kubectl<'_>) -> anyhow::Result<()> {
-        for command in ["exec ray-0 -- true", "attach ray-0", "port-forward ray-0 :80"] {
-            user.line(&format!("--namespace fresh {command}"), 1)?;
+        for line in ["exec ray-0 -- true", "attach ray-0", "port-forward ray-0 :80"] {
+            for uses_websockets in ["true", "false"] {
+                let mut command =
+                    user.command(&Vec::from_iter(["--namespace=fresh"].into_iter().chain(line.split(' '))));
+                command.env("KUBECTL_REMOTE_COMMAND_WEBSOCKETS", uses_websockets);
+                command.env("KUBECTL_PORT_FORWARD_WEBSOCKETS", uses_websockets);
+                Program::run(command, &self.test_env.path("tmp"))?.with_code(1)?.says("its API server responds")?;
+            }
         }
         Ok(())
     }

@@ -166,13 +166,22 @@ def array(data: Any) -> Iterator[Row]:
     yield Row(figure, result, "the last at least half as fast", met, in_readme=False)
 
 
+def code(data: Any) -> Iterator[Row]:
+    profile = data["about"]["profile"]
+    for prefix, size in [("", "2,000 files and 50 MB"), ("large_", "20,000 files and 500 MB")]:
+        added = data[f"{prefix}added_p50_ms"]
+        figure = f"Time that local code adds to a pod's start after one changed line, {size}, profile `{profile}`"
+        result = f"p50 {added:,.0f} ms; the CLI takes {data[f'{prefix}submit_p50_ms']:,.0f} ms of it"
+        yield Row(figure, result, "2,000 ms for the smaller", added <= 2000, in_readme=not prefix)
+
+
 def load(name: str) -> Any:
     return json.loads((ROOT / "bench/results" / f"{name}.json").read_text(encoding="utf-8"))
 
 
 def table(*, all_rows: bool) -> str:
     text = "| Benchmark | Figure | Measured | Target | Met |\n|---|---|---|---|---|\n"
-    for benchmark in (full, ingest, plan, durable, failover, footprint, quality, landing, waits, array):
+    for benchmark in (full, ingest, plan, durable, failover, footprint, quality, landing, waits, array, code):
         name = benchmark.__name__
         for row in benchmark(load(name)):
             if all_rows or row.in_readme:

@@ -25,7 +25,8 @@ fn own_folder() -> Result<PathBuf> {
 pub fn profile() -> Result<String> {
     let folder = own_folder()?;
     let name = folder.file_name().context("a profile's folder has a name")?.to_string_lossy();
-    Ok(if name == "debug" { "dev".to_owned() } else { name.into_owned() })
+    // `dev` has the same folder, but optimises nothing.
+    Ok(if name == "debug" { "test".to_owned() } else { name.into_owned() })
 }
 
 /// Builds one package alone, as a user would. Together with a shared library, cargo would compile their common

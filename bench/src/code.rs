@@ -52,7 +52,9 @@ async fn measure(program: &Path, folder: &Path, quick: bool) -> Result<Figures> 
         let code = folder.join(format!("{prefix}project"));
         write_files(&code, *files)?;
         let first = jobs.start(Some(&code)).await?.1;
-        let (mut submits, mut ours, mut plain) = (vec![], vec![], vec![]);
+        let mut submits = vec![];
+        let mut ours = vec![];
+        let mut plain = vec![];
         for pair in 0..*pairs {
             let changed = code.join(format!("{pair}/{pair}.py"));
             std::fs::write(&changed, [std::fs::read(&changed)?, b"# changed\n".into()].concat())?;

@@ -199,7 +199,8 @@ mod tests {
         fs::create_dir(&outside).unwrap();
         let secret = outside.join("secret");
         fs::write(&secret, "kept").unwrap();
-        let (folder, file) = (outside.to_str().unwrap(), secret.to_str().unwrap());
+        let folder = outside.to_str().unwrap();
+        let file = secret.to_str().unwrap();
         let cases = [
             vec![(Regular, "a/../../outside/secret", "x")],
             vec![(Regular, file, "x")],

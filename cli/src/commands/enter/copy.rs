@@ -157,7 +157,8 @@ impl Copier<'_> {
         if !directory.is_dir() || (!destination.is_dir() && destination.to_string_lossy().ends_with('/')) {
             return Err(Failure::input(format!("{}: there is no such directory", destination.display())).into());
         }
-        let (directory, name) = (directory.to_owned(), name.to_owned());
+        let directory = directory.to_owned();
+        let name = name.to_owned();
         let (mut reader, writer) = std::io::pipe()?;
         let unpacking = tokio::task::spawn_blocking(move || {
             code_archive::unpack_copy(&mut reader, &directory, &name)?;

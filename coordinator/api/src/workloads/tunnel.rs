@@ -70,7 +70,8 @@ impl Destination {
                 key.name, key.namespace
             ));
         };
-        let (number, cluster) = (attempt.number, attempt.cluster.clone());
+        let number = attempt.number;
+        let cluster = attempt.cluster.clone();
         match workload.phase {
             Phase::Bound | Phase::Launching if noun == super::dashboard::NOUN => none(format!(
                 "attempt {number} of workload {key} is being launched in cluster {cluster} and has no {noun} yet"

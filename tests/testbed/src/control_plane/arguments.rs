@@ -79,13 +79,14 @@ fn api_server(
     ports: Ports,
     link: Option<Link>,
 ) -> ArgumentList {
+    // Simulated nodes have only a name, which must not be looked up in the machine's DNS.
+    let list = list.set("kubelet-preferred-address-types", "InternalIP");
     let list = match link {
         // Pods reach the API server through its service, whose endpoint is this address.
         Some(link) => list
             .set("bind-address", link.host().to_string())
             .set("advertise-address", link.host().to_string())
             .set("authorization-mode", "Node,RBAC")
-            .set("kubelet-preferred-address-types", "InternalIP")
             .set("kubelet-client-certificate", files.at("kubelet-client.crt"))
             .set("kubelet-client-key", files.at("kubelet-client.key")),
         None => list

@@ -31,6 +31,8 @@ const USELESS: [&str; 6] =
 const SITE: &str = "usr/lib/python3/dist-packages";
 /// The optional parts of Ray that the tests use.
 const RAY_EXTRAS: &str = "default,serve,train";
+/// Ray Serve reads a field that later versions lack.
+const PROTOBUF: &str = "protobuf<7";
 /// Packages of Ray that few tests import.
 const NOT_COMPILED: &str = "/(rllib|tune|train|serve|tests)/";
 const BUSYBOX: &str = "/bin/busybox";
@@ -124,7 +126,7 @@ impl Layer {
             Layer::Base => [RELEASE, PACKAGES, &USELESS.concat()].iter().for_each(|part| add(part.as_bytes())),
             Layer::Ray => {
                 let files = RAY_FILES.into_iter().flat_map(<[&str; 2]>::from);
-                let parts = [PYTHON, RAY_VERSION, RAY_EXTRAS, NOT_COMPILED].into_iter().chain(files);
+                let parts = [PYTHON, RAY_VERSION, RAY_EXTRAS, PROTOBUF, NOT_COMPILED].into_iter().chain(files);
                 parts.for_each(|part| add(part.as_bytes()))
             }
             Layer::Spark => {
@@ -226,7 +228,7 @@ impl LayerBuilder<'_> {
         for platform in ["manylinux2014", "manylinux_2_17", "manylinux_2_28", "manylinux_2_31"] {
             pip.arg(format!("--platform={platform}_{arch}"));
         }
-        pip.arg(format!("ray[{RAY_EXTRAS}]=={RAY_VERSION}"));
+        pip.arg(format!("ray[{RAY_EXTRAS}]=={RAY_VERSION}")).arg(PROTOBUF);
         self.run("Ray's packages", pip)?;
         self.compile()?;
         RAY_FILES.into_iter().try_for_each(|(name, text)| self.executable(name, text))

@@ -86,7 +86,8 @@ pub fn in_a_bucket(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     if Command::new("minio").arg("--version").output().is_err() {
         return Ok(TestResult::Unsupported("minio is not installed".into()));
     }
-    let (user, password) = ("tidewater", "only-for-this-test");
+    let user = "tidewater";
+    let password = "only-for-this-test";
     let address = format!("127.0.0.1:{}", free_port()?);
     let bucket = test_env.path("minio/code");
     std::fs::create_dir_all(&bucket)?;
@@ -113,12 +114,14 @@ pub fn in_a_bucket(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     laptop.run(
         r#"
         has "$(submit --code project --follow -- sh src/run.sh 2>&1)" 'version 1 on 0'
-        has "$(submit --code project --wait -- true 2>&1)" 'already there'
+        has "$(submit --name later --code project --hold -- sh src/run.sh 2>&1)" 'already there'
         "#,
     )?;
     ensure!(bytes_in(&bucket.join("fleet")) > 5_000_000 && bytes_in(&federation.data_dir(1).join("code")) == 0);
     minio.kill();
-    laptop.run("fails 4 'code' submit --retry-for 1s --code project -- true; submit --wait -- true")?;
+    laptop.run("fails 4 'code' submit --retry-for 1s --code project -- true")?;
+    // The cluster has fetched this code before.
+    laptop.run("tidewater release later; tidewater wait later")?;
     federation.stop()?;
     Ok(TestResult::Passed)
 }

@@ -22,7 +22,7 @@ def stage(name: str, spec: tw.types.WorkloadSpec, *after: tw.Workload) -> tw.Wor
 
 
 prepare = stage("prepare", tw.spark("prepare.py", driver_memory="1Gi", image=os.environ.get("SPARK_IMAGE")))
-train = stage("train", tw.ray("python train.py", head_cpu=0.5, image=os.environ.get("RAY_IMAGE")), prepare)
+train = stage("train", tw.ray("python3 train.py", head_cpu=0.5, image=os.environ.get("RAY_IMAGE")), prepare)
 evaluate = stage("evaluate", tw.batch("python3 evaluate.py", image=os.environ.get("RAY_IMAGE")), train)
 
 for job in (prepare, train, evaluate):

@@ -146,7 +146,9 @@ class Workload:
         return {attempt["id"]["number"]: attempt for attempt in self.status.get("attempts", [])}
 
     def _follow(self, query: Query) -> Iterator[str]:
-        first = max(self.refresh()._attempts(), default=1)
+        # A workload that was just submitted is followed from its start, however quickly it is retried.
+        first = max(self._attempts(), default=1)
+        self.refresh()
         waits = pauses()
         while True:
             begun = [n for n, one in self._attempts().items() if n >= first and {"runningAt", "endedAt"} & set(one)]

@@ -30,7 +30,8 @@ fails 2 'the files have 2' submit -f job.yaml -f <(sed 's/name: job/name: second
 fails 2 'cannot be used' submit -f job.yaml --gpus 1
 has "$(submit --timeout 10m -- true 2>&1)" --time-limit
 
-fails 124 --time-limit submit --name long --label team=b --timeout 1s --wait -- sleep 600
+submit --name long --label team=b -- sleep 600
+fails 124 --time-limit tidewater wait long --timeout 1s
 tidewater wait long --for running
 fails 1 'has not ended' tidewater rerun long
 same "$(tidewater get -l team=a -o name | sort | xargs)" "$name $copy"

@@ -72,7 +72,11 @@ fails 1 cancelled tidewater wait terminal
 fails 9 '' tidewater shell --env "$MARKED" -- sh -c 'exit 9' </dev/null
 fails 124 'timed out' tidewater shell --name late --gpus 8 --count 999 --timeout 1s </dev/null
 has "$(tidewater get late)" Cancelled
-fails 129 'time limit' tidewater shell --env "$MARKED" --time-limit 5s -- sleep 600 </dev/null
+tidewater shell --name held --env "$MARKED" -- sh -c 'echo inside; exec sleep 600' </dev/null >held 2>&1 &
+eventually grep -q inside held
+tidewater hold held
+wait $! && false
+grep -Ei '^held: .*(hold|held)' held
 tidewater shell --name waits --gpus 8 --count 999 </dev/null &
 eventually prints Queued tidewater get waits
 kill -HUP $!

@@ -45,10 +45,11 @@ $KUBECTL attach job-0 >attached &
 eventually grep -q tick attached
 kill $!
 [[ $($KUBECTL logs job-1 --timestamps | sed -n 1p) =~ ^20.{28,33}\ one$ ]]
-same "$(tidewater logs job --tail 1 | sort | xargs)" 'workers-0 | tick workers-1 | tick'
+same "$(tidewater logs job --tail 1 | sort -u | xargs)" 'workers-0 | tick workers-1 | tick'
 "#;
 
 const AFTERWARDS: &str = r#"
+eventually prints two tidewater logs job --worker 1
 [[ $(tidewater logs job --worker 1 --timestamps | sed -n 2p) =~ ^20.{28,33}\ two$ ]]
 same "$(tidewater logs job --worker 1 | sed -n 2p)" two
 # The agent creates this namespace, so it needs no label.

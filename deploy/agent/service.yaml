@@ -1,5 +1,5 @@
 # Generated from deploy/chart by deploy/generate. Do not edit.
-# The agent's address for the cluster's nodes, and for the guards of workloads with `failover`.
+# The agent's address for the cluster's nodes, the guards of workloads with `failover`, and pods that fetch code.
 apiVersion: v1
 kind: Service
 metadata:

@@ -21,7 +21,7 @@ spec:
   variables:
     - name: isCreated
       expression: >-
-        namespaceObject.metadata.?labels[?'app.kubernetes.io/managed-by'].orValue('') == 'tidewater' &&
+        namespaceObject.metadata.?labels[?'app.kubernetes.io/managed-by'].orValue('') == "tidewater" &&
         namespaceObject.metadata.?labels[?'tidewater.dev/cluster'].hasValue()
   validations:
     - expression: >-

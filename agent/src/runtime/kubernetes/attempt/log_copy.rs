@@ -18,6 +18,8 @@ use super::context::AttemptContext;
 
 /// How long the end waits for the logs of pods that have ended.
 const COPY_TIME: Duration = Duration::from_secs(10);
+/// How long it waits for Ray's submitter. On a busy node, that may not have begun to print the log of a short job.
+const SUBMITTER_TIME: Duration = Duration::from_secs(60);
 /// How long the end waits until the logs of running pods are open.
 const OPEN_TIME: Duration = Duration::from_secs(2);
 /// The longest copy, in bytes: what a kubelet keeps of six containers by default.
@@ -48,6 +50,7 @@ pub(super) async fn copy_logs(context: &AttemptContext, namespace: Option<&str>,
     // Ray's submitter prints the last of the job's log after the job has succeeded, and reads it
     // from Ray's head.
     let pods_run_on = log.members_run || (log.submitter_runs && !ended_by_itself);
+    let patience = if log.submitter_runs { SUBMITTER_TIME } else { COPY_TIME };
     let all_open = log.all_open();
     let (end, copy) = (shared.end.clone(), async move {
         if let Err(error) = copy(log, &path).await {
@@ -64,7 +67,7 @@ pub(super) async fn copy_logs(context: &AttemptContext, namespace: Option<&str>,
         // These pods end only because they are deleted.
         tokio::time::timeout(OPEN_TIME, all_open).await.is_ok()
     } else {
-        tokio::time::timeout(COPY_TIME, copying).await.is_ok()
+        tokio::time::timeout(patience, copying).await.is_ok()
     };
     if !in_time {
         tracing::warn!(%attempt, "the log of an attempt was not read in time, and may be incomplete");

@@ -187,7 +187,7 @@ fn images(names: &[String]) -> anyhow::Result<()> {
     let mut images = names.iter().map(named).collect::<anyhow::Result<Vec<_>>>()?;
     if images.is_empty() {
         // PyTorch's needs micromamba, so it is only made by name.
-        images = Image::ALL.into_iter().filter(|image| *image != Image::Torch).collect();
+        images = vec![Image::Batch, Image::Ray, Image::Spark];
     }
     Images::provide(&images, &say)?;
     for image in images {

@@ -30,7 +30,9 @@ const USELESS: [&str; 6] =
 /// The folder for Python packages.
 const SITE: &str = "usr/lib/python3/dist-packages";
 /// The optional parts of Ray that the tests use.
-const RAY_EXTRAS: &str = "default,serve,train";
+const RAY_EXTRAS: &str = "default,train";
+/// Ray Serve has a layer of its own, because each `ray` command imports it if it can, which takes seconds.
+const SERVE_EXTRAS: &str = "default,serve";
 /// Ray Serve reads a field that later versions lack.
 const PROTOBUF: &str = "protobuf<7";
 /// Packages of Ray that few tests import.
@@ -75,6 +77,8 @@ pub(super) enum Layer {
     Base,
     /// Ray, on top of `Base`.
     Ray,
+    /// Ray with Ray Serve, on top of `Base`.
+    RayServe,
     /// Spark, on top of `Base`.
     Spark,
     /// PyTorch, on top of `Base`.
@@ -108,6 +112,7 @@ impl Layer {
             Layer::Busybox => "busybox",
             Layer::Base => "base",
             Layer::Ray => "ray",
+            Layer::RayServe => "ray-serve",
             Layer::Spark => "spark",
             Layer::Torch => "torch",
         }
@@ -124,9 +129,10 @@ impl Layer {
         match self {
             Layer::Busybox => add(&busybox()?),
             Layer::Base => [RELEASE, PACKAGES, &USELESS.concat()].iter().for_each(|part| add(part.as_bytes())),
-            Layer::Ray => {
+            Layer::Ray | Layer::RayServe => {
                 let files = RAY_FILES.into_iter().flat_map(<[&str; 2]>::from);
-                let parts = [PYTHON, RAY_VERSION, RAY_EXTRAS, PROTOBUF, NOT_COMPILED].into_iter().chain(files);
+                let parts =
+                    [PYTHON, NOT_COMPILED].into_iter().chain(files).map(str::to_owned).chain(self.ray_packages());
                 parts.for_each(|part| add(part.as_bytes()))
             }
             Layer::Spark => {
@@ -139,6 +145,13 @@ impl Layer {
         Ok(format!("{}-{}", self.name(), &hex(hash.finish().as_ref())[..16]))
     }
 
+    fn ray_packages(self) -> Vec<String> {
+        match self {
+            Layer::RayServe => vec![format!("ray[{SERVE_EXTRAS}]=={RAY_VERSION}"), PROTOBUF.to_owned()],
+            _ => vec![format!("ray[{RAY_EXTRAS}]=={RAY_VERSION}")],
+        }
+    }
+
     /// Makes the layer in this empty folder.
     pub(super) fn make(self, folder: &Path, progress: Progress<'_>) -> Result<(), ImageError> {
         let began = Instant::now();
@@ -148,7 +161,7 @@ impl Layer {
         match self {
             Layer::Busybox => maker.busybox()?,
             Layer::Base => maker.base()?,
-            Layer::Ray => maker.ray()?,
+            Layer::Ray | Layer::RayServe => maker.ray()?,
             Layer::Spark => maker.spark()?,
             Layer::Torch => maker.torch()?,
         }
@@ -228,7 +241,7 @@ impl LayerBuilder<'_> {
         for platform in ["manylinux2014", "manylinux_2_17", "manylinux_2_28", "manylinux_2_31"] {
             pip.arg(format!("--platform={platform}_{arch}"));
         }
-        pip.arg(format!("ray[{RAY_EXTRAS}]=={RAY_VERSION}")).arg(PROTOBUF);
+        pip.args(self.layer.ray_packages());
         self.run("Ray's packages", pip)?;
         self.compile()?;
         RAY_FILES.into_iter().try_for_each(|(name, text)| self.executable(name, text))

@@ -45,17 +45,20 @@ pub enum Image {
     Spark,
     /// Python and PyTorch for CPUs.
     Torch,
+    /// Python and Ray with Ray Serve.
+    RayServe,
 }
 
 impl Image {
     /// All images.
-    pub const ALL: [Image; 4] = [Image::Batch, Image::Ray, Image::Spark, Image::Torch];
+    pub const ALL: [Image; 5] = [Image::Batch, Image::Ray, Image::Spark, Image::Torch, Image::RayServe];
 
     /// Returns its short name.
     pub fn name(self) -> &'static str {
         match self {
             Image::Batch => "batch",
             Image::Ray => "ray",
+            Image::RayServe => "ray-serve",
             Image::Spark => "spark",
             Image::Torch => "torch",
         }
@@ -66,6 +69,7 @@ impl Image {
         match self {
             Image::Batch => "localhost/tidewater-batch:1".to_owned(),
             Image::Ray => format!("localhost/tidewater-ray:{RAY_VERSION}"),
+            Image::RayServe => format!("localhost/tidewater-ray-serve:{RAY_VERSION}"),
             Image::Spark => format!("localhost/tidewater-spark:{SPARK_VERSION}"),
             Image::Torch => format!("localhost/tidewater-torch:{TORCH_VERSION}"),
         }
@@ -75,6 +79,7 @@ impl Image {
         match self {
             Image::Batch => &[Layer::Busybox],
             Image::Ray => &[Layer::Base, Layer::Ray],
+            Image::RayServe => &[Layer::Base, Layer::RayServe],
             Image::Spark => &[Layer::Base, Layer::Spark],
             Image::Torch => &[Layer::Base, Layer::Torch],
         }
@@ -86,7 +91,9 @@ impl Image {
         match self {
             // A sandbox has no command of its own, and must run until it is ended.
             Image::Batch => json!({"Cmd": ["/bin/sleep", "2147483647"], "Env": [path]}),
-            Image::Ray => json!({"Cmd": ["/bin/bash"], "Env": [path, "HOME=/root", "RAY_USAGE_STATS_ENABLED=0"]}),
+            Image::Ray | Image::RayServe => {
+                json!({"Cmd": ["/bin/bash"], "Env": [path, "HOME=/root", "RAY_USAGE_STATS_ENABLED=0"]})
+            }
             Image::Torch => {
                 let path = format!("PATH=/{TORCH_PREFIX}/bin:/usr/bin:/bin");
                 json!({"Cmd": ["/bin/bash"], "Env": [path, "HOME=/root"]})

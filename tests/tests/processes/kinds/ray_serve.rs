@@ -17,14 +17,14 @@ const PATIENCE: Duration = Duration::from_secs(400);
 
 pub fn serves_through_an_upgrade(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     node::check_with(&[Component::KubeRay])?;
-    let images = Images::provide(&[Image::Ray], &|line| eprintln!("    {line}"))?;
+    let images = Images::provide(&[Image::RayServe], &|line| eprintln!("    {line}"))?;
     let settings =
         Settings::with_real_node(test_env.path("plane"), NodeSettings::new(images)).and(&[Component::KubeRay]);
     let binaries = programs(&[settings.tools(), vec![Tool::Kubectl]].concat())?;
     let runtime = runtime()?;
     let plane = runtime.block_on(ControlPlane::start(&binaries, settings))?;
     let stage = Stage::on(test_env, (binaries, plane, runtime), &["--image-pull-policy", "never"])?;
-    let example = EXAMPLE.replace("rayproject/ray:2.52.1", &Image::Ray.reference());
+    let example = EXAMPLE.replace("rayproject/ray:2.52.1", &Image::RayServe.reference());
     stage.tidewater(&["submit", "-f", &test_env.write("service.yaml", &example)?])?;
     until_answer(&stage, "Hello, world")?;
     stage.user.run(&["wait", "--for=condition=Ready", "rayservice", NAME])?;

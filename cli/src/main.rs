@@ -19,6 +19,7 @@ macro_rules! print_error_line {
     }};
 }
 
+mod accept;
 mod agent_status;
 mod args;
 #[cfg(all(test, feature = "server"))]

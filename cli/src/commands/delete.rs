@@ -7,6 +7,7 @@ use protocol::ids::{WorkloadKey, WorkloadName};
 use serde_json::Value;
 use tidewater_client::{Client, ClientError};
 
+use super::follow::unless_expired;
 use super::selection::Selection;
 use super::{each, key};
 use crate::args::Global;
@@ -40,7 +41,9 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
         let key = key(name, global);
         let response = match client.delete(&key).await {
             // A task goes with its array.
-            Err(error) if is_missing(&error) && args.selection.is_given() => return Ok(None),
+            Err(ClientError::Refused { status, .. }) if status.code == 404 && args.selection.is_given() => {
+                return Ok(None);
+            }
             response => response?,
         };
         ending.borrow_mut().push((key, response.as_ref().map(|object| object.json()["metadata"]["uid"].clone())));
@@ -53,17 +56,12 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
     deleted
 }
 
-fn is_missing(error: &ClientError) -> bool {
-    matches!(error, ClientError::Refused { status, .. } if status.code == 404)
-}
-
 /// Waits until a workload is gone, even if another one has taken its name since.
 async fn until_gone(client: &Client, key: &WorkloadKey, uid: Value) -> anyhow::Result<()> {
-    loop {
-        match client.get(key).await {
-            Ok(object) if serde_json::to_value(object.metadata.uid)? == uid => tokio::time::sleep(POLL_INTERVAL).await,
-            Err(error) if !is_missing(&error) => return Err(error.into()),
-            _ => return Ok(()),
-        }
+    while let Some(object) = unless_expired(client, key).await?
+        && serde_json::to_value(object.metadata.uid)? == uid
+    {
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
+    Ok(())
 }

@@ -7,8 +7,6 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use protocol::ids::WorkloadKey;
 use protocol::relay::relay;
 use tidewater_client::{Client, DashboardConnection};
@@ -16,6 +14,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 
 use super::page_name;
+use crate::accept::accept_each;
 use crate::local_http::{HEAD_LIMITS, read_head, response};
 use crate::render::Out;
 
@@ -73,24 +72,12 @@ impl Forwarder {
 
     /// Forwards connections until the command ends.
     pub(super) async fn serve(&self, listener: TcpListener) -> anyhow::Result<()> {
-        let mut connections = FuturesUnordered::new();
-        loop {
-            tokio::select! {
-                accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => match accepted {
-                    Ok((connection, _)) => connections.push(Box::pin(self.forward(connection))),
-                    Err(error) => {
-                        self.report_problem(&format!("can't accept a connection: {error}"));
-                        tokio::time::sleep(PAUSE).await;
-                    }
-                },
-                Some(()) = connections.next(), if !connections.is_empty() => {}
-            }
-        }
+        let report = |problem: String| self.report_problem(&problem);
+        accept_each(&listener, MAX_CONNECTIONS, PAUSE, |connection| self.forward(connection), report).await;
+        Ok(())
     }
 
     async fn forward(&self, mut connection: TcpStream) {
-        // Small messages are forwarded without delay.
-        let _ = connection.set_nodelay(true);
         let Ok(Ok(head)) = tokio::time::timeout(HEAD_LIMITS.1, read_head(&mut connection)).await else { return };
         if let Err(reason) = check_host(&head) {
             let _ = response(connection, "403 Forbidden", &reason).await;

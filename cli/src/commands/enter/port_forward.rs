@@ -5,13 +5,13 @@ use std::net::Ipv4Addr;
 use std::num::NonZeroU16;
 use std::time::Duration;
 
-use futures_util::stream::{FuturesUnordered, StreamExt};
 use protocol::ids::WorkloadKey;
 use protocol::relay::relay;
 use tidewater_client::{Client, ClientError};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::WorkloadArg;
+use crate::accept::accept_each;
 use crate::args::Global;
 use crate::exit::Failure;
 use crate::render::Out;
@@ -102,24 +102,11 @@ impl Forwarder<'_> {
     }
 
     async fn serve(&self, listener: &TcpListener, port: u16) {
-        let mut connections = FuturesUnordered::new();
-        loop {
-            tokio::select! {
-                accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => match accepted {
-                    Ok((connection, _)) => connections.push(Box::pin(self.forward(connection, port))),
-                    Err(error) => {
-                        self.report(format!("can't accept a connection: {error}"));
-                        tokio::time::sleep(PAUSE).await;
-                    }
-                },
-                Some(()) = connections.next() => {}
-            }
-        }
+        let report = |problem| self.report(problem);
+        accept_each(listener, MAX_CONNECTIONS, PAUSE, |connection| self.forward(connection, port), report).await;
     }
 
     async fn forward(&self, connection: TcpStream, port: u16) {
-        // Small messages are forwarded without delay.
-        let _ = connection.set_nodelay(true);
         match self.client.connect_port(&self.key, self.worker, port).await {
             Ok(remote) => {
                 self.last_problem.take();

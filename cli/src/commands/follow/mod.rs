@@ -154,7 +154,7 @@ async fn has_ended(client: &Client, key: &WorkloadKey, number: u32) -> Result<bo
 }
 
 /// Gets a workload again. With a short time to live, its record may be gone as soon as its log ends.
-async fn unless_expired(client: &Client, key: &WorkloadKey) -> Result<Option<WorkloadObject>, ClientError> {
+pub async fn unless_expired(client: &Client, key: &WorkloadKey) -> Result<Option<WorkloadObject>, ClientError> {
     match client.get(key).await {
         Err(ClientError::Refused { status, .. }) if status.code == 404 => Ok(None),
         other => other.map(Some),

@@ -34,7 +34,7 @@ pub struct ExecOptions {
     pub tty: bool,
 }
 
-/// What a running command can be sent.
+/// A message to a running command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ExecInput {
     /// Input.
@@ -45,7 +45,7 @@ pub enum ExecInput {
     Resize(TerminalSize),
 }
 
-/// What a running command has written.
+/// A part of a running command's output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExecOutput<'a> {
     /// Standard output.

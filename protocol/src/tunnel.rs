@@ -29,11 +29,11 @@ pub const MAX_COMMAND_BYTES: usize = 32 * 1024;
 pub struct Target {
     /// The worker, numbered as for logs. `None` for Ray's head, Spark's driver, or the first member that runs.
     pub worker: Option<u32>,
-    /// What is reached there.
+    /// The port or stream in that member.
     pub service: Service,
 }
 
-/// What a tunnel reaches in a member.
+/// A tunnel's endpoint within a member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
 #[serde(rename_all = "camelCase")]
 pub enum Service {

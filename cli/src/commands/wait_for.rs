@@ -20,7 +20,7 @@ pub struct Args {
     names: Vec<WorkloadName>,
     #[command(flatten)]
     selection: Selection,
-    /// What to wait for: ended or running
+    /// The state to wait for: ended or running
     #[arg(long = "for", value_enum, value_name = "STATE", default_value_t = Goal::Ended, hide_possible_values = true)]
     goal: Goal,
 }

@@ -15,7 +15,7 @@ use crate::MAX_FILES;
 /// The most bytes before the content of an entry. The `tar` crate keeps long names in memory.
 const MAX_HEADERS: u64 = 64 * 1024;
 
-/// Who may change unpacked files.
+/// The users who may change unpacked files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
     /// Their owner.

@@ -41,7 +41,7 @@ impl LogFiles {
         for (path, has_times) in paths {
             match File::open(&path).await {
                 Ok(file) if has_times => return Ok(stream(file)),
-                // What looks like a time there is the program's own output.
+                // An old copy has no times, so nothing may be stripped from its lines.
                 Ok(file) => return Ok(stream(file).with_times()),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(LogError::File { path: path.display().to_string(), cause: error }),

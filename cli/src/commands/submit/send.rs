@@ -29,7 +29,7 @@ struct Sender<'a> {
     client: &'a Client,
     out: &'a Out,
     on_rejection: OnRejection,
-    /// What is printed after the name of an accepted workload.
+    /// The text after the name of an accepted workload.
     outcome: &'static str,
     total: usize,
     accepted: Vec<WorkloadKey>,

@@ -45,7 +45,7 @@ pub(crate) struct Destination {
     key: WorkloadKey,
     cluster: ClusterName,
     attempt: AttemptId,
-    /// What the tunnel leads to, for messages: `dashboard`, `port`.
+    /// The far end's name in error messages: `dashboard`, `port`.
     noun: &'static str,
 }
 

@@ -3,8 +3,11 @@
 //! clients and for each address.
 
 use std::collections::HashMap;
+use std::io::{self, IoSlice};
 use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
 use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use access::tls::{CertificateOwner, ServerTls};
@@ -15,7 +18,7 @@ use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
@@ -113,12 +116,12 @@ async fn handle(
 ) {
     let on_loopback = socket.local_addr().is_ok_and(|at| at.ip().to_canonical().is_loopback());
     let peer = Peer { address: places.1.address, on_loopback, is_tls: false, owner: None };
+    let socket = CountedSocket { socket, _places: places };
     let Some(tls) = tls else { return speak_http(socket, peer, router, idle, stop).await };
     // The port also takes plain HTTP, for loopback and to tell others to use HTTPS.
     let mut first = [0];
-    let Some(Ok(Ok(_))) = stop.run_until_cancelled(tokio::time::timeout(idle, socket.peek(&mut first))).await else {
-        return;
-    };
+    let peeking = tokio::time::timeout(idle, socket.socket.peek(&mut first));
+    let Some(Ok(Ok(_))) = stop.run_until_cancelled(peeking).await else { return };
     if first != [HANDSHAKE] {
         return speak_http(socket, peer, router, idle, stop).await;
     }
@@ -165,6 +168,44 @@ fn set_options(listener: &TcpListener) -> std::io::Result<()> {
     sockopt::set_tcp_keepintvl(listener, Duration::from_secs(10))?;
     sockopt::set_tcp_keepcnt(listener, 3)?;
     Ok(sockopt::set_socket_keepalive(listener, true)?)
+}
+
+/// A socket that counts against the limits until it is closed. After an upgrade it outlives its HTTP connection.
+struct CountedSocket {
+    socket: TcpStream,
+    _places: (OwnedSemaphorePermit, CountedConnection),
+}
+
+impl AsyncRead for CountedSocket {
+    fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_read(context, into)
+    }
+}
+
+impl AsyncWrite for CountedSocket {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.socket).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.socket).poll_write_vectored(context, parts)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.socket.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_shutdown(context)
+    }
 }
 
 /// The number of connections from each address.
@@ -215,10 +256,33 @@ mod tests {
     async fn start(limits: ConnectionLimits) -> (SocketAddr, CancellationToken, tokio::task::JoinHandle<()>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (address, stop) = (listener.local_addr().unwrap(), CancellationToken::new());
-        let router = Router::new().route("/", get(|| async { "hello" }));
+        let router = Router::new().route("/", get(|| async { "hello" })).route("/upgrade", get(upgrade));
         let stopping = stop.clone();
         let task = tokio::spawn(async move { serve(listener, None, router, limits, stopping).await.unwrap() });
         (address, stop, task)
+    }
+
+    /// Switches to a protocol that reads until the client leaves.
+    async fn upgrade(request: axum::extract::Request) -> axum::http::StatusCode {
+        tokio::spawn(async { TokioIo::new(hyper::upgrade::on(request).await.unwrap()).read_to_end(&mut vec![]).await });
+        axum::http::StatusCode::SWITCHING_PROTOCOLS
+    }
+
+    #[tokio::test]
+    async fn upgraded_connection_still_counts() {
+        let (address, stop, task) = start(ConnectionLimits { per_address: 1, ..ConnectionLimits::default() }).await;
+        let mut first = TcpStream::connect(address).await.unwrap();
+        first
+            .write_all(b"GET /upgrade HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\nupgrade: x\r\n\r\n")
+            .await
+            .unwrap();
+        let mut head = [0; 12];
+        first.read_exact(&mut head).await.unwrap();
+        assert_eq!(&head, b"HTTP/1.1 101");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        assert_eq!(response(&mut TcpStream::connect(address).await.unwrap()).await, "");
+        stop.cancel();
+        task.await.unwrap();
     }
 
     /// Returns the response to a request, which is empty if the connection was closed.

@@ -37,6 +37,14 @@ impl DryRun {
         self.0
     }
 
+    /// Refuses a dry run of something that can't be simulated.
+    pub(crate) fn refuse_for(self, what: &str) -> Result<(), ApiError> {
+        match self.is_on() {
+            true => Err(ApiError::Malformed(format!("dryRun: it is not supported for {what}: leave it out"))),
+            false => Ok(()),
+        }
+    }
+
     /// Returns a cache for the request. A dry run gets an empty one, because its state never
     /// becomes real.
     pub fn cache<T: Clone + Default>(self, cache: &T) -> T {

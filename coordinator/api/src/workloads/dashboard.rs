@@ -37,9 +37,7 @@ pub async fn post(
     mut request: Request,
 ) -> Result<Response, ApiError> {
     let key = key(path)?;
-    if dry_run.is_on() {
-        return Err(ApiError::Malformed("dryRun: it is not supported for dashboard connections: leave it out".into()));
-    }
+    dry_run.refuse_for("dashboard connections")?;
     let upgrade = upgrade_to_bytes(&mut request, "dashboard")?;
     let session = api.session().cloned();
     let found = api.look(Consistency::Linearizable, key.clone(), move |view, workload| {

@@ -160,3 +160,28 @@ fn spawn(request: &CommandRequest, member: &Process, user: Option<u32>, descript
     let child = command.spawn().map_err(|cause| io::Error::other(format!("can't start {program:?}: {cause}")))?;
     Ok(child.id() as i32)
 }
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::io::Read;
+
+    use super::*;
+
+    #[test]
+    fn connections_above_the_limit_are_closed() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut commands = Commands::listen(folder.path()).unwrap();
+        let connect = |commands: &mut Commands| {
+            let client = UnixStream::connect(folder.path().join(SOCKET)).unwrap();
+            client.set_nonblocking(true).unwrap();
+            commands.serve(None, |_| None);
+            client
+        };
+        let is_open =
+            |mut client: &UnixStream| client.read(&mut [0]).is_err_and(|e| e.kind() == io::ErrorKind::WouldBlock);
+        let clients = Vec::from_iter((0..=MAX_SESSIONS).map(|_| connect(&mut commands)));
+        assert_eq!(commands.sessions.len(), MAX_SESSIONS);
+        assert!(clients[..MAX_SESSIONS].iter().all(is_open));
+    }
+}

@@ -18,6 +18,8 @@ same "$(tidewater exec job --worker 1 -- sh -c 'echo $TIDEWATER_MEMBER')" worker
 fails 7 oops tidewater exec job -- sh -c 'echo oops >&2; exit 7'
 fails 1 nothing-like-it tidewater exec job -- nothing-like-it
 fails 3 'no worker 2' tidewater exec job --worker 2 -- true
+tidewater exec job -- true "$(printf %32000s | tr ' ' x)"
+fails 2 'longer than 32 KiB' tidewater exec job -- true "$(printf %33000s | tr ' ' x)"
 head -c 20000000 /dev/urandom >random
 tidewater exec job -i -- cat <random | cmp - random
 has "$(script -qec "stty cols 97 rows 31; tidewater exec job -it -- sh -c 'sleep 1; stty size'" /dev/null < <(sleep 5))" '31 97'

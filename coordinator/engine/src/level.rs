@@ -33,6 +33,7 @@
 //! | | | `minRunTime` and `order: fairShare` of pools |
 //! | | | cordons and drains of nodes |
 //! | | | schedules |
+//! | | | stored ConfigMaps and Services; finalizers; applications of `spark-submit` |
 
 use std::fmt;
 

@@ -163,6 +163,7 @@ fn kept_ms(workload: &Workload, retention: Span) -> Option<u64> {
 fn is_managed(workload: &Workload) -> bool {
     workload.metadata.as_ref().is_some_and(|metadata| {
         has_keeping_key(metadata.labels.keys().chain(metadata.annotations.keys()))
+            || !metadata.finalizers.is_empty()
             || metadata.owner_references.contains(r#""controller":true"#)
             || KEEPING_MANAGERS.iter().any(|name| metadata.managed_fields.contains(&format!(r#""manager":"{name}"#)))
     })

@@ -80,7 +80,8 @@ impl Replica {
         let mut clusters: BTreeSet<_> = before.clusters.into_keys().collect();
         clusters.extend(self.state.clusters.keys().cloned());
         let workloads = workloads.into_iter().collect();
-        let changed = ChangedKeys { workloads, clusters, pools, owners, data, bindings: true, definitions: true };
+        let changed =
+            ChangedKeys { workloads, clusters, pools, owners, data, bindings: true, definitions: true, objects: true };
         self.changes.push(Change { index: self.state.applied, changed, gone });
     }
 

@@ -40,6 +40,8 @@ pub(super) fn planned(command: &Command) -> Option<PlannedCommand> {
         | Command::SubmitList { .. }
         | Command::Reschedule(_)
         | Command::Revise(_)
+        | Command::SetObject { .. }
+        | Command::CompleteDriver { .. }
         | Command::SetKind { .. }
         | Command::SetRuntime { .. }
         | Command::Join { .. }

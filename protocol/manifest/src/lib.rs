@@ -21,7 +21,7 @@ mod source;
 mod workloads;
 
 pub use budget::{Budget, Limit, OverBudget, json_repeats_key};
-pub use check::{problems, warnings};
+pub use check::{companion_problems, problems, warnings};
 pub use digests::Digests;
 pub use entry::{Entry, NamePrefix, new_uid};
 pub use invisible::has_invisible;

@@ -78,7 +78,7 @@ impl Metadata {
     }
 }
 
-/// What clients store with an object. Only retention depends on it. Texts are empty if they are not set.
+/// What clients store with an object. Texts are empty if they are not set.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Record)]
 pub struct ClientMetadata {
     /// Its labels.
@@ -96,6 +96,9 @@ pub struct ClientMetadata {
     pub written_spec: String,
     /// The kind to which `written_spec` belongs.
     pub written_kind: String,
+    /// Its finalizers. The record of a deleted workload stays until they are removed, but its attempt does not.
+    #[n(7, default, level = 7)]
+    pub finalizers: Vec<String>,
 }
 
 impl ClientMetadata {
@@ -105,7 +108,8 @@ impl ClientMetadata {
     }
 
     fn other_bytes(&self) -> usize {
-        self.generate_name.len() + self.managed_fields.len() + self.owner_references.len()
+        let finalizers: usize = self.finalizers.iter().map(String::len).sum();
+        self.generate_name.len() + self.managed_fields.len() + self.owner_references.len() + finalizers
     }
 
     /// Returns the violations of Kubernetes' rules and of the size limits.
@@ -122,6 +126,9 @@ impl ClientMetadata {
         }
         if let Some(value) = self.labels.values().find(|value| !is_label_value(value)) {
             bad("labels", format!("the value {value:?} is invalid: write {NAME}"));
+        }
+        if let Some(name) = self.finalizers.iter().find(|name| !is_label_key(name)) {
+            bad("finalizers", format!("{name:?} is invalid: write {NAME}, optionally after DOMAIN/"));
         }
         let sizes = [
             ("labels", size(&self.labels)),

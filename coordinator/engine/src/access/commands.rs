@@ -18,6 +18,8 @@ impl State {
         let of_owner = |owner: &Namespace| {
             rights.check("change this ownership rule", Role::Admin, Target::Workload(owner, None), &self.pools)
         };
+        let in_namespace =
+            |namespace| rights.check("change this object", Role::Submitter, Target::PartOf(namespace), &self.pools);
         match command.action() {
             Command::Submit { .. } | Command::SubmitList { .. } => Ok(()),
             Command::Cancel { key } | Command::CancelBy { key, .. } | Command::CancelTasks { key, .. } => {
@@ -46,6 +48,12 @@ impl State {
                 let pool = self.workload(&change.key).map(|workload| workload.pool.clone().into());
                 self.check_submission(rights, &change.key, change.fields.pool.as_ref().or(pool.as_ref()))
             }
+            Command::CompleteDriver { key, .. } => {
+                self.check_workload(rights, "change this workload", Role::Submitter, key)
+            }
+            // The pool of the object is checked later.
+            Command::SetObject { object, .. } => in_namespace(&object.namespace),
+            Command::DeleteExactly { what: DeletionTarget::Object { namespace, .. }, .. } => in_namespace(namespace),
             Command::Forget { key, .. } => self.check_workload(rights, "forget this attempt", Role::Operator, key),
             Command::Resume { key, .. } => self.check_workload(rights, "resume this workload", Role::Operator, key),
             Command::Rerun { key, .. } => self.check_workload(rights, "rerun these tasks", Role::Submitter, key),

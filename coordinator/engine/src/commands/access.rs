@@ -46,6 +46,11 @@ impl CommandContext<'_> {
         self.apply(command)
     }
 
+    /// Returns the rights of the user who sent the command.
+    pub(super) fn rights(&self) -> Option<&Rights> {
+        self.sender.as_ref().map(|sender| &sender.rights)
+    }
+
     /// Returns the name of the user who sent the command.
     pub(super) fn user(&self) -> Option<String> {
         let caller = &self.sender.as_ref()?.caller;

@@ -42,6 +42,8 @@ pub struct ChangedKeys {
     pub bindings: bool,
     /// True if a kind or a training runtime has changed.
     pub definitions: bool,
+    /// True if a ConfigMap or a Service has changed.
+    pub objects: bool,
 }
 
 impl ChangedKeys {
@@ -55,6 +57,7 @@ impl ChangedKeys {
             self.data.append(&mut other.data);
             self.bindings |= other.bindings;
             self.definitions |= other.definitions;
+            self.objects |= other.objects;
         }
     }
 
@@ -69,9 +72,12 @@ impl ChangedKeys {
         self.workloads.is_empty() && self.clusters.is_empty() && !self.has_configuration()
     }
 
-    /// Returns true if a pool, an ownership rule, a data location or a binding changed.
+    /// Returns true if another object than a workload or a cluster changed.
     pub fn has_configuration(&self) -> bool {
-        self.bindings || self.definitions || !(self.pools.is_empty() && self.owners.is_empty() && self.data.is_empty())
+        self.bindings
+            || self.definitions
+            || self.objects
+            || !(self.pools.is_empty() && self.owners.is_empty() && self.data.is_empty())
     }
 }
 

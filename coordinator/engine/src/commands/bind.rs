@@ -44,7 +44,10 @@ impl CommandContext<'_> {
         let held = (cluster.incarnation, cluster.last_command.next());
         let mut attempt = Attempt::begun(binding.attempt, binding.cluster.clone(), held, placement, decision, self.now);
         attempt.max_grace_period = self.state.pools.max_grace_period(&workload.pool);
-        let order = self.has_effects.then(|| launch_order(workload, &attempt, &self.state.contents));
+        attempt.copied_objects = self.state.objects_for(workload);
+        let State { workloads, contents, .. } = &mut *self.state;
+        contents.keep(&binding.key.namespace, &mut attempt.copied_objects);
+        let order = self.has_effects.then(|| launch_order(&workloads[&binding.key], &attempt, contents));
         let launch = self.next_number(&binding.cluster).expect("the cluster was found above");
         self.change(&binding.key, |w, now| {
             w.begin(attempt);
@@ -73,6 +76,9 @@ fn check_workload(workload: &Workload, binding: &Binding, now: UnixMs) -> Result
     }
     if workload.spec.hold {
         return Err("it is on hold".into());
+    }
+    if workload.spec.awaited_spark_properties().is_some() {
+        return Err("its executors are not known yet".into());
     }
     if let Some((_, limit)) = workload.times_out_at().filter(|(at, _)| *at <= now) {
         return Err(format!("it has exceeded its {limit}"));
@@ -120,7 +126,7 @@ fn check_cluster(workload: &Workload, cluster: &Cluster) -> Result<(), String> {
         Ok(framework) if !cluster.info.frameworks.contains(&framework) => {
             Err(format!("cluster {name} does not run {framework}"))
         }
-        Ok(framework) if spec.manifest.is_some() && !cluster.info.manifests.contains(&framework) => {
+        Ok(framework) if spec.needs_operator() && !cluster.info.manifests.contains(&framework) => {
             Err(format!("cluster {name} does not run Kubernetes {} manifests", native_kind(framework)))
         }
         Ok(_) => Ok(()),

@@ -46,6 +46,7 @@ struct Consequences {
     is_parent: bool,
     has_new_task_spec: bool,
     has_ended_job_attempt: bool,
+    is_from_spark_submit: bool,
 }
 
 impl Consequences {
@@ -72,6 +73,7 @@ impl Consequences {
             is_parent: workload.tasks.is_some(),
             has_new_task_spec,
             has_ended_job_attempt: workload.job.is_some() && attempt.is_some() && attempt != live_number(workload),
+            is_from_spark_submit: workload.spec.is_from_spark_submit(),
         }
     }
 }
@@ -134,6 +136,10 @@ impl<'a> CommandContext<'a> {
         }
         if let Some(uid) = consequences.changed_outcome {
             self.note_outcome(key, uid, consequences.ended);
+            // `spark-submit` leaves its objects behind, and they would fill the namespace.
+            if consequences.is_from_spark_submit {
+                self.delete_owned_objects(key, uid);
+            }
         }
         let Some(phase) = consequences.ended else { return };
         for dependent in self.state.dependents(key) {
@@ -153,6 +159,7 @@ impl<'a> CommandContext<'a> {
     /// Adds a workload that was deleted to the results. A schedule takes its runs with it.
     pub(super) fn gone(&mut self, gone: Gone) {
         self.forget_run(&gone.key, gone.uid);
+        self.delete_owned_objects(&gone.key, gone.uid);
         if let Remains::Workload(workload) = &gone.remains {
             self.delete_runs(workload);
         }
@@ -197,6 +204,11 @@ impl<'a> CommandContext<'a> {
     /// Marks the definitions as changed.
     pub(super) fn definitions_changed(&mut self) {
         self.changed.definitions = true;
+    }
+
+    /// Marks the ConfigMaps and Services as changed.
+    pub(super) fn objects_changed(&mut self) {
+        self.changed.objects = true;
     }
 
     /// Marks the access bindings as changed.

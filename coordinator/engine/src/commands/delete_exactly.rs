@@ -2,6 +2,7 @@
 //! another object may have its name.
 
 use protocol::ids::{BindingName, DataName, DefinitionName, LogIndex, Namespace, PoolName, Uid, WorkloadKey};
+use protocol::workload::CompanionKind;
 
 use super::cancel::AfterEnd;
 use super::context::CommandContext;
@@ -35,6 +36,16 @@ pub enum DeletionTarget {
     /// A training runtime.
     #[n(6, level = 7)]
     Runtime(DefinitionName),
+    /// A ConfigMap or a Service.
+    #[n(7, level = 7)]
+    Object {
+        /// Its kind.
+        kind: CompanionKind,
+        /// Its namespace.
+        namespace: Namespace,
+        /// Its name.
+        name: String,
+    },
 }
 
 impl CommandContext<'_> {
@@ -62,6 +73,9 @@ impl CommandContext<'_> {
             DeletionTarget::Data(name) => self.state.data.get(name).map(|data| data.version),
             DeletionTarget::Kind(name) => self.state.definitions.kinds.get(name).map(|kind| kind.version),
             DeletionTarget::Runtime(name) => self.state.definitions.runtimes.get(name).map(|runtime| runtime.version),
+            DeletionTarget::Object { kind, namespace, name } => {
+                self.state.objects.get(*kind, namespace, name).map(|object| object.version)
+            }
         };
         if let (Some(now), Some(expected)) = (current, version)
             && now != expected
@@ -76,6 +90,7 @@ impl CommandContext<'_> {
             DeletionTarget::Binding(name) => self.delete_binding(name),
             DeletionTarget::Kind(name) => self.delete_kind(name),
             DeletionTarget::Runtime(name) => self.delete_runtime(name),
+            DeletionTarget::Object { kind, namespace, name } => self.delete_object(*kind, namespace, name),
         }
     }
 }

@@ -91,6 +91,8 @@ impl CommandContext<'_> {
             Command::Revise(change) => self.revise(change),
             Command::SetKind { name, spec, expect } => self.set_kind(name, spec, *expect),
             Command::SetRuntime { name, spec, expect } => self.set_runtime(name, spec, *expect),
+            Command::SetObject { object, expect } => self.set_object(object, *expect),
+            Command::CompleteDriver { key, uid, application } => self.complete_driver(key, *uid, application),
             Command::SetData { name, spec, expect } => self.set_data(name, spec, *expect),
             Command::DeleteData { name } => self.delete_data(name),
             Command::Grow(growth) => self.grow(growth),

@@ -1,6 +1,7 @@
 //! Changes the metadata of a workload, and the fields of its specification that decide when and where it
 //! runs. A binding that was planned before is checked against the new ones.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use protocol::api::ClientMetadata;
@@ -94,6 +95,7 @@ impl CommandContext<'_> {
         if fields.is_some() && !self.state.workload(key).is_some_and(Workload::may_run_again) {
             return Err(invalid("spec", "it can't be changed, because the workload has ended: submit a new one"));
         }
+        check_finalizers(record, metadata)?;
         let WorkloadRecord::InMemory(before) = record else {
             self.state.relabel_archived(key, metadata, self.index);
             self.workload_changed(key);
@@ -102,14 +104,20 @@ impl CommandContext<'_> {
         let before = before.clone();
         let spec = fields.as_ref().map(|fields| fields.applied_to(&before.spec));
         let changes = spec.map(|spec| self.check_change(&before, &spec).map(|pool| (spec, pool))).transpose()?;
+        let is_released = before.delete_requested && before.has_finalizers() && metadata.finalizers.is_empty();
         self.change(key, |workload, _| {
             workload.metadata = Some(metadata.clone());
+            // It is deleted below, once its new size is counted.
+            workload.delete_requested &= !is_released;
             if let Some((spec, pool)) = changes {
                 (workload.spec, workload.pool) = (Arc::new(spec), pool);
                 workload.edits = workload.edits.saturating_add(1);
             }
         });
         self.state.recount(&before);
+        if is_released {
+            self.change(key, |workload, _| workload.delete_requested = true);
+        }
         if fields.as_ref().is_some_and(|fields| fields.hold != before.spec.hold) {
             self.hold_changed(key);
         }
@@ -145,6 +153,24 @@ impl CommandContext<'_> {
         }
         Ok(pool)
     }
+}
+
+/// Checks that no finalizer is added that could not keep the record any more.
+fn check_finalizers(record: WorkloadRecord<'_>, new: &ClientMetadata) -> Result<(), Refusal> {
+    let problem = match record {
+        WorkloadRecord::Archived(..) if !new.finalizers.is_empty() => {
+            "none can be added, because the workload is archived: keep it with the label tidewater.dev/keep"
+        }
+        WorkloadRecord::InMemory(workload) if workload.delete_requested => {
+            let old: BTreeSet<&String> = workload.metadata.iter().flat_map(|old| &old.finalizers).collect();
+            if new.finalizers.iter().all(|name| old.contains(name)) {
+                return Ok(());
+            }
+            "Forbidden: no new finalizers can be added if the object is being deleted"
+        }
+        _ => return Ok(()),
+    };
+    Err(invalid("metadata.finalizers", problem))
 }
 
 pub(super) fn invalid(field: &str, problem: &(impl ToString + ?Sized)) -> Refusal {

@@ -28,6 +28,7 @@ use serde::{Deserialize, Serialize};
 use crate::access::Caller;
 use crate::level::Level;
 use crate::lifecycle::Phase;
+use crate::state::WrittenObject;
 use crate::state::planner_memory::PlannerMemory;
 use crate::token_keys::PublicKey;
 
@@ -63,6 +64,7 @@ mod lose_cluster;
 mod metadata;
 #[cfg(feature = "planted")]
 pub mod next;
+mod objects;
 mod preempt;
 mod quarantine;
 mod raise_level;
@@ -472,6 +474,24 @@ pub enum Command {
         spec: Arc<RuntimeSpec>,
         /// The expected state of the object.
         expect: Expect,
+    },
+    /// Creates or changes a ConfigMap or a Service.
+    #[n(95, level = 7)]
+    SetObject {
+        /// The object.
+        object: Box<WrittenObject>,
+        /// Its expected state.
+        expect: Expect,
+    },
+    /// Replaces the Pod of a Spark driver by its whole application, once `spark-submit` has sent the rest.
+    #[n(96, level = 7)]
+    CompleteDriver {
+        /// The workload.
+        key: WorkloadKey,
+        /// Its UID.
+        uid: Uid,
+        /// Its new manifest and objects.
+        application: Arc<WorkloadSpec>,
     },
     /// Cordons, drains or reopens a node.
     #[n(60, level = 7)]

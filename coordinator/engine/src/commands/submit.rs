@@ -10,6 +10,7 @@ use protocol::workload::{Companion, SpecError, WorkloadSpec, companions_too_larg
 use super::context::CommandContext;
 use super::edit::invalid;
 use super::{Outcome, Refusal};
+use crate::level::Level;
 use crate::state::pools::PoolError;
 use crate::state::{Runs, State, Workload};
 
@@ -21,7 +22,7 @@ impl CommandContext<'_> {
         &mut self,
         key: &WorkloadKey,
         uid: Uid,
-        mut spec: Arc<WorkloadSpec>,
+        spec: Arc<WorkloadSpec>,
         sent: &SentContents<'_>,
     ) -> Result<Outcome, Refusal> {
         let submitter = self.submitter(key, uid, &spec)?;
@@ -43,9 +44,15 @@ impl CommandContext<'_> {
         }
         self.check_not_task(key)?;
         let pool = self.check_spec(key, &spec)?;
-        self.take_contents(key, &mut spec, sent)?;
-        let workload = Workload::new(key.clone(), uid, spec, pool, self.index, self.now);
-        self.enqueue(Workload { submitter, metadata: self.metadata.clone(), ..workload });
+        let mut workload = Workload::new(key.clone(), uid, spec, pool, self.index, self.now);
+        workload.submitter = submitter;
+        workload.metadata.clone_from(&self.metadata);
+        self.check_stored_objects(&workload)?;
+        self.take_contents(key, &mut workload.spec, sent)?;
+        if workload.spec.array.is_none() && workload.spec.schedule.is_none() && self.state.level >= Level(7) {
+            workload.not_before = self.state.awaits_objects_until(&workload);
+        }
+        self.enqueue(workload);
         #[cfg(feature = "planted")]
         self.count_submission();
         self.adopt_stray(key);

@@ -67,6 +67,7 @@ impl Command {
                 let spec = WorkloadSpec { manifest: Some(change.manifest.clone()), ..WorkloadSpec::default() };
                 vec![(&change.key.namespace, (stored_size(&spec) + change.metadata.bytes()).saturating_sub(before))]
             }
+            Command::CompleteDriver { key, application, .. } => vec![(&key.namespace, stored_size(application))],
             _ => vec![],
         }
     }

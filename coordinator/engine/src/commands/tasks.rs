@@ -169,7 +169,7 @@ impl CommandContext<'_> {
     /// Deletes records of tasks if their parent is deleted, and the parent's own after the last.
     fn delete_tasks(&mut self, key: &WorkloadKey) {
         let parent = self.state.workload(key).filter(|parent| parent.delete_requested && parent.phase.is_terminal());
-        let Some(keys) = parent.and_then(Workload::task_keys) else { return };
+        let Some(keys) = parent.filter(|parent| !parent.has_finalizers()).and_then(Workload::task_keys) else { return };
         let tasks: Vec<_> = self.state.keys_in(keys).take(MAX_DELETED).cloned().collect();
         tasks.iter().for_each(|task| self.delete_task(task));
         if tasks.len() < MAX_DELETED {

@@ -56,7 +56,7 @@ pub(crate) fn unmet_requirement(
         let wanted = format!("{} ({})", kind.kind, kind.api_version);
         return Some(Obstacle::NoKind { wanted, operator: kind.operator.clone() });
     }
-    if spec.manifest.is_some() && !info.manifests.contains(&framework) {
+    if spec.needs_operator() && !info.manifests.contains(&framework) {
         return Some(Obstacle::NoManifests { framework });
     }
     if let Some(feature) = spec.features().first_missing_in(info.features) {

@@ -50,7 +50,9 @@ pub fn explain_workload(
         return explanation;
     }
     let is_held = workload.phase == Phase::Queued && workload.spec.hold;
-    let waiting = (workload.phase == Phase::Queued && !is_held)
+    // Released clients know no cause for this wait, so only the summary has it.
+    let awaits_objects = workload.awaits_objects(now);
+    let waiting = (workload.phase == Phase::Queued && !is_held && !awaits_objects)
         .then(|| waiting(state, (capacity, memory), at, workload))
         .flatten();
     Explanation {
@@ -82,6 +84,7 @@ pub fn explain_workload(
             }
             None if is_held && workload.spec.is_scaled_to_zero() => vec!["it is scaled up: it asks for 0 pods".into()],
             None if is_held => vec![release(state.parent_of(&workload.key).unwrap_or(workload))],
+            None if awaits_objects => vec!["its client sends these objects".into()],
             None if is_abandoned(state, workload) => vec![forget(workload)],
             None => super::serving::cures(state, workload),
         },
@@ -110,6 +113,7 @@ fn summary(workload: &Workload, waiting: Option<&Waiting>, now: UnixMs) -> Strin
     let attempt = workload.attempts.last();
     match workload.phase {
         Phase::Queued if workload.spec.hold => hold(workload, now),
+        Phase::Queued if workload.awaits_objects(now) => workload.describe_awaited_objects(),
         Phase::Queued => {
             let why = match waiting {
                 Some(Waiting { place, of, cause: WaitCause::Backoff { until }, .. }) => {

@@ -46,7 +46,8 @@ pub(crate) fn backing_off(state: &State, now: UnixMs) -> impl Iterator<Item = &W
 pub(crate) fn demands(state: &State, held: &PoolAmounts, now: UnixMs) -> PoolAmounts {
     let mut demands: PoolAmounts =
         state.indices.usage.iter().map(|(pool, usage)| (pool.clone(), usage.pending.clone())).collect();
-    for workload in backing_off(state, now) {
+    // Those that wait for something else too are not among the pending ones.
+    for workload in backing_off(state, now).filter(|workload| !workload.is_dependent()) {
         demands.entry(workload.pool.clone()).or_default().take_all(&needs(&workload.spec.gang()));
     }
     for (workload, _) in state.short_of_members() {

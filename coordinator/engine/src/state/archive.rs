@@ -186,9 +186,9 @@ impl State {
         oldest.take_while(is_settled).map(|workload| (workload.key.clone(), workload.uid)).collect()
     }
 
-    /// Moves an ended workload out of memory, unless its tasks or runs still depend on it.
+    /// Moves an ended workload out of memory, unless its tasks, runs or finalizers still depend on it.
     pub(crate) fn archive(&mut self, key: &WorkloadKey) -> Option<ArchivedWorkload> {
-        self.workload(key).filter(|workload| !workload.delegates())?;
+        self.workload(key).filter(|workload| !workload.stays_in_memory())?;
         let workload = self.workloads.remove(key)?;
         self.indices.remove(&workload);
         let archived = self.archive.summarise(&workload, self.level);

@@ -8,6 +8,7 @@ use protocol::incident::{IncidentKind, NodeIncident};
 use protocol::object_report::ObjectReport;
 use protocol::progress::JobProgress;
 use protocol::resources::Span;
+use protocol::workload::Companion;
 use record::Record;
 use serde::Serialize;
 
@@ -95,6 +96,10 @@ pub struct Attempt {
     #[serde(skip)]
     #[n(96, default, level = 7)]
     pub object: Option<Arc<ObjectReport>>,
+    /// The stored objects of which it got a copy. Their contents are in [`Contents`](super::Contents).
+    #[serde(skip)]
+    #[n(97, default, level = 7)]
+    pub copied_objects: Vec<Companion>,
 }
 
 impl Attempt {
@@ -125,6 +130,7 @@ impl Attempt {
             ended_at: None,
             notice: None,
             object: None,
+            copied_objects: vec![],
             lacked_object: false,
             max_grace_period: None,
             stopping: None,

@@ -85,6 +85,24 @@ impl Contents {
         }
         Ok(())
     }
+
+    /// Moves the contents of an attempt's copies here. A binding can't be refused for their size, so changes of the
+    /// originals are while [`Self::is_overfull`].
+    pub(crate) fn keep(&mut self, namespace: &Namespace, copies: &mut [Companion]) {
+        for copy in copies {
+            let Some(text) = copy.content.take().filter(|_| self.find(namespace, &copy.digest).is_none()) else {
+                continue;
+            };
+            let contents = Arc::make_mut(self.by_namespace.entry(namespace.clone()).or_default());
+            contents.bytes += size(&text);
+            contents.by_digest.insert(copy.digest.clone(), Content { text, sent_at: UnixMs(0) });
+        }
+    }
+
+    /// Returns true if copies have taken a namespace to twice its limit.
+    pub(crate) fn is_overfull(&self, namespace: &Namespace) -> bool {
+        self.by_namespace.get(namespace).is_some_and(|contents| contents.bytes > 2 * MAX_BYTES.0)
+    }
 }
 
 impl State {
@@ -94,8 +112,11 @@ impl State {
             return;
         }
         let live = self.workloads.values().filter(|workload| workload.may_run_again());
-        let used: BTreeSet<(&Namespace, &String)> =
-            live.flat_map(|w| w.spec.objects.iter().map(|object| (&w.key.namespace, &object.digest))).collect();
+        let used = live.flat_map(|w| {
+            let copies = w.live_attempt().into_iter().flat_map(|attempt| &attempt.copied_objects);
+            w.spec.objects.iter().chain(copies).map(|object| (&w.key.namespace, &object.digest))
+        });
+        let used: BTreeSet<(&Namespace, &String)> = used.collect();
         self.contents.by_namespace.retain(|namespace, contents| {
             let contents = Arc::make_mut(contents);
             contents.by_digest.retain(|digest, content| {

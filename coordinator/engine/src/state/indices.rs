@@ -108,7 +108,7 @@ pub(crate) struct Indices {
     pub(crate) timers: super::timers::Timers,
     /// Ended workloads in memory, by the log entry that last changed them.
     pub(crate) ended: OrdSet<(LogIndex, WorkloadKey)>,
-    /// The same for parents and schedules, which are never archived.
+    /// The same for parents, schedules and those with finalizers, which are never archived.
     pub(crate) ended_parents: OrdSet<(LogIndex, WorkloadKey)>,
     /// Parents by the first name that they own for tasks.
     pub(crate) parents: OrdMap<WorkloadKey, WorkloadKey>,
@@ -176,7 +176,7 @@ impl Indices {
     }
 
     fn ended_like(&mut self, workload: &Workload) -> &mut OrdSet<(LogIndex, WorkloadKey)> {
-        if workload.delegates() { &mut self.ended_parents } else { &mut self.ended }
+        if workload.stays_in_memory() { &mut self.ended_parents } else { &mut self.ended }
     }
 
     fn count_task(&mut self, key: &WorkloadKey, is_task: bool) {
@@ -347,7 +347,7 @@ impl State {
         if workload.phase == Phase::Queued {
             workload.late_ms = workload.queue_delay(&self.pools, self.now);
         }
-        let is_needed = workload.tasks.as_ref().is_some_and(|tasks| tasks.has_records);
+        let is_needed = workload.has_finalizers() || workload.tasks.as_ref().is_some_and(|tasks| tasks.has_records);
         if workload.delete_requested && workload.phase.is_terminal() && !is_needed {
             self.indices.count_deleted(
                 &key.namespace,

@@ -25,6 +25,7 @@ mod landing;
 mod listing;
 mod live_indices;
 mod metadata;
+mod objects;
 pub(crate) mod outstanding;
 pub(crate) mod planner_memory;
 pub mod pools;
@@ -43,6 +44,7 @@ mod timeline;
 mod timeline_text;
 mod timers;
 pub mod usage;
+mod used_objects;
 mod workload;
 
 use std::collections::BTreeMap;
@@ -77,6 +79,7 @@ pub use indices::QueueKey;
 pub use job::JobHistory;
 pub use listing::{WorkloadRecord, WorkloadRecords, stored_size};
 pub use metadata::{CLUSTER_KIND, MetadataStore, StoredMetadata};
+pub use objects::{MAX_OBJECT_BYTES, MAX_OBJECT_BYTES_OF_NAMESPACE, StoredObject, StoredObjects, WrittenObject};
 pub use prefetch::prefetching;
 pub(crate) use prefetch::{PREFETCH_GROUP, prefetch};
 pub use protocol::api::reasons::{self, Avoided, UnmetDependency};
@@ -93,6 +96,7 @@ pub use suspects::{
 pub use tasks::{FIRST_WINDOW, TASK_BYTES, TaskSet, Tasks};
 pub(crate) use tasks::{TaskRun, TaskSummary, TasksEnding};
 pub use timeline::{PreemptionReason, TimelineEntry, TimelineEvent};
+pub use used_objects::{CHANGED_OBJECT_MS, MISSING_OBJECT_MS};
 pub use workload::{KEPT_ATTEMPTS, KEPT_TIMELINE_ENTRIES, Workload};
 
 /// The replicated state.
@@ -167,6 +171,9 @@ pub struct State {
     /// The kinds and training runtimes that administrators have added.
     #[n(27, default, level = 7)]
     pub definitions: Arc<crate::definitions::Definitions>,
+    /// The ConfigMaps and Services that clients have stored by themselves.
+    #[n(28, default, level = 7)]
+    pub objects: StoredObjects,
     /// Indices of `workloads`, derived from it.
     #[n(skip)]
     pub(crate) indices: Indices,

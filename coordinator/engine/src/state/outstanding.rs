@@ -47,6 +47,7 @@ pub(crate) fn launch_order(workload: &Workload, attempt: &Attempt, contents: &Co
     if let Some(max) = attempt.max_grace_period {
         spec.limit_grace_period(max);
     }
+    spec.objects.extend(attempt.copied_objects.iter().cloned());
     for object in &mut spec.objects {
         object.content = contents.get(&workload.key.namespace, &object.digest).cloned();
     }

@@ -136,7 +136,7 @@ impl Family {
                 fences: spec.fence().is_some(),
                 secrets: !spec.secrets.is_empty(),
                 tokens: !spec.tokens.is_empty(),
-                manifests: spec.manifest.is_some(),
+                manifests: spec.needs_operator(),
                 features: spec.features(),
             },
             kind: spec.defined_kind().map(|kind| kind.resource()),

@@ -220,11 +220,21 @@ impl Workload {
         AttemptNumber(self.attempts.last().map_or(0, |a| a.number.0).max(self.skipped.0) + 1)
     }
 
+    /// Returns true if a client has to release its record before that can be deleted.
+    pub fn has_finalizers(&self) -> bool {
+        self.task.is_none() && self.metadata.as_ref().is_some_and(|metadata| !metadata.finalizers.is_empty())
+    }
+
+    /// Returns true if its record is never archived, because others or a finalizer depend on it.
+    pub(crate) fn stays_in_memory(&self) -> bool {
+        self.delegates() || self.has_finalizers()
+    }
+
     /// Returns when its record expires.
     pub fn expires_at(&self) -> Option<UnixMs> {
         if self.delete_requested {
-            // Only a parent outlasts its deletion, while the records of its tasks are deleted in batches.
-            return self.ended_at;
+            // A parent outlasts its deletion while the records of its tasks are deleted in batches.
+            return self.ended_at.filter(|_| !self.has_finalizers());
         }
         let ttl = self.spec.ttl_after_finished?;
         self.ended_at.map(|at| UnixMs(at.0.saturating_add(ttl.0)))

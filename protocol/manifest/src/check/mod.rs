@@ -141,7 +141,7 @@ fn small_shared_memory(spec: &WorkloadSpec) -> Option<SpecError> {
 }
 
 /// Returns the errors of an object that comes with a workload.
-pub(crate) fn companion_problems(object: &Value) -> Vec<SpecError> {
+pub fn companion_problems(object: &Value) -> Vec<SpecError> {
     let mut errors = Errors::default();
     match object["kind"].as_str() {
         _ if !is_checked(object) => {}

@@ -16,6 +16,7 @@ mod pod;
 mod policy;
 mod ray;
 mod reading;
+mod references;
 mod revision;
 mod rules;
 mod selectors;
@@ -48,6 +49,7 @@ pub use complete::{DEFAULT_REQUESTS_ANNOTATION, DefaultRequests};
 pub use parts::{field_path, pod_templates, priority_class_uses, visit_claim_templates, visit_config_maps};
 pub use policy::{RESTART_ANNOTATION, Restart, RunPolicy, SuccessRule};
 pub use ray::INTERACTIVE_MODE;
+pub use references::{Reference, References, SPARK_CONF_VOLUME, SPARK_SUBMIT_ANNOTATION};
 pub(super) use rules::change as change_rules;
 pub use spark::{memory_beside_heap, spark_container};
 pub use template::{MAIN_CONTAINER, MAX_POD_TEMPLATE, PodTemplate};
@@ -117,6 +119,12 @@ pub struct NativeGang {
     /// True if the manifest asks for no pods at all. The workload is on hold then.
     #[n(11, default, level = 7)]
     pub is_scaled_to_zero: bool,
+    /// The objects that it uses without bringing them along.
+    #[n(12, default, level = 7)]
+    pub references: Option<Box<References>>,
+    /// True if it has [`SPARK_SUBMIT_ANNOTATION`].
+    #[n(13, default, level = 7)]
+    pub is_from_spark_submit: bool,
 }
 
 impl NativeGang {
@@ -135,6 +143,8 @@ impl NativeGang {
             empty_groups: vec![],
             keeps_volumes: false,
             is_scaled_to_zero: false,
+            references: None,
+            is_from_spark_submit: false,
         }
     }
 
@@ -404,7 +414,9 @@ fn read(object: &Value, field: &str, reading: Reading<'_>, findings: &mut Findin
             Framework::Spark => policy::operators::spark(&spec, findings),
             Framework::Batch => policy::job::read(&root, reading.objects, findings),
         });
-        policy.needs_support |= findings.selects_own_name;
+        gang.is_from_spark_submit =
+            framework == Framework::Spark && object["metadata"]["annotations"][SPARK_SUBMIT_ANNOTATION] == "true";
+        policy.needs_support |= findings.selects_own_name || gang.is_from_spark_submit;
         gang.policy = Some(Box::new(policy));
     }
     gang.needs_level_3 = findings.needs_level_3;

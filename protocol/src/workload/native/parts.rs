@@ -42,9 +42,11 @@ pub fn visit_config_maps(value: &mut Value, visit: &mut impl FnMut(&mut String))
                         source.get_mut("name").into_iter().collect()
                     }
                     ("configMaps", Value::Array(all)) => all.iter_mut().filter_map(|one| one.get_mut("name")).collect(),
-                    ("sparkConfigMap" | "hadoopConfigMap" | "spark.kubernetes.hadoop.configMapName", name) => {
-                        vec![name]
-                    }
+                    ("sparkConfigMap" | "hadoopConfigMap", name) => vec![name],
+                    (
+                        "spark.kubernetes.hadoop.configMapName" | "spark.kubernetes.executor.hadoopConfigMapName",
+                        name,
+                    ) => vec![name],
                     (_, other) => {
                         visit_config_maps(other, visit);
                         continue;

@@ -2,8 +2,9 @@
 
 use super::defined::Defined;
 use super::field::Findings;
-use super::{FIELD, NativeManifest, rules};
+use super::{FIELD, NativeManifest, References, rules, train_job};
 use crate::ids::{GroupName, WorkloadName};
+use crate::kinds::Hook;
 use crate::kubernetes::{ObjectKind, PodConstraints};
 use crate::workload::{Companion, GroupNeed, SpecError, WorkloadSpec};
 
@@ -59,7 +60,13 @@ impl WorkloadSpec {
         let mut findings = Findings::default();
         let reading = Reading { name: Some(name.as_str()), objects: &self.objects, ..Reading::default() };
         if let Some(manifest) = &mut self.manifest {
-            (manifest.gang, findings) = manifest.read(&manifest.object(), FIELD, reading);
+            let object = manifest.object();
+            (manifest.gang, findings) = manifest.read(&object, FIELD, reading);
+            let has_runtime = manifest.defined_kind().is_some_and(|kind| kind.hook == Some(Hook::TrainJob));
+            let of_runtime = has_runtime.then(|| train_job::job_set(&object, reading.objects).ok()).flatten();
+            if let Some(gang) = &mut manifest.gang {
+                gang.references = References::of(of_runtime.unwrap_or(object), reading.objects);
+            }
             findings.has_unplanned_rules |= manifest.gang.is_none();
         }
         if let Some(template) = self.pod_template.as_mut().filter(|_| !reading.objects.is_empty()) {

@@ -1,0 +1,102 @@
+//! The ConfigMaps and Services that a manifest uses without bringing them along.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use record::Record;
+use serde_json::Value;
+
+use super::{NativeGang, NativeManifest, pod_templates, visit_config_maps};
+use crate::ids::WorkloadName;
+use crate::kubernetes::{LabelSet, OWN_NAME};
+use crate::workload::{Companion, CompanionKind, WorkloadSpec};
+
+/// The annotation of a SparkApplication whose driver's template is the complete pod that `spark-submit` has made. It
+/// runs without the Spark operator.
+pub const SPARK_SUBMIT_ANNOTATION: &str = "tidewater.dev/spark-submit";
+/// The volume in which `spark-submit` gives a driver its properties.
+pub const SPARK_CONF_VOLUME: &str = "spark-conf-volume-driver";
+
+/// The names of such objects.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Record)]
+pub struct References {
+    /// The ConfigMaps that it names, and the Services of its subdomains.
+    pub names: BTreeSet<Reference>,
+    /// The ConfigMap with its properties, if it is the Pod of a driver that `spark-submit` has made.
+    pub spark_properties: Option<String>,
+}
+
+/// The kind and name of an object in a workload's namespace.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Record)]
+pub struct Reference {
+    /// Its kind.
+    pub kind: CompanionKind,
+    /// Its name.
+    pub name: String,
+}
+
+impl References {
+    /// Returns `None` if the manifest uses no other objects than its `own`.
+    pub(super) fn of(mut object: Value, own: &[Companion]) -> Option<Box<Self>> {
+        let mut names = BTreeSet::new();
+        let mut add = |kind, name: &str| {
+            if !name.is_empty() && !own.iter().any(|object| object.kind == kind && object.name == name) {
+                names.insert(Reference { kind, name: name.to_owned() });
+            }
+        };
+        visit_config_maps(&mut object, &mut |name| add(CompanionKind::ConfigMap, name));
+        for template in pod_templates(&object) {
+            let subdomain = object.pointer(&template).and_then(|template| template["spec"]["subdomain"].as_str());
+            add(CompanionKind::Service, subdomain.unwrap_or_default());
+        }
+        let spark_properties = spark_properties(&object).filter(|name| names.iter().any(|known| known.name == *name));
+        let spark_properties = spark_properties.map(str::to_owned);
+        (!names.is_empty()).then(|| Box::new(Self { names, spark_properties }))
+    }
+}
+
+fn spark_properties(pod: &Value) -> Option<&str> {
+    let is_driver = pod["kind"] == "Pod" && pod["metadata"]["labels"]["spark-role"] == "driver";
+    let volumes = pod["spec"]["volumes"].as_array().filter(|_| is_driver)?;
+    volumes.iter().find(|volume| volume["name"] == SPARK_CONF_VOLUME)?["configMap"]["name"].as_str()
+}
+
+impl WorkloadSpec {
+    fn native_gang(&self) -> Option<&NativeGang> {
+        self.manifest.as_ref().and_then(NativeManifest::gang)
+    }
+
+    /// Returns the objects that its manifest names, but that don't come with it.
+    pub fn references(&self) -> impl Iterator<Item = &Reference> {
+        self.native_gang().and_then(|gang| gang.references.as_ref()).into_iter().flat_map(|all| &all.names)
+    }
+
+    /// Returns the ConfigMap that the Pod of a Spark driver waits for. Until then its executors are unknown.
+    pub fn awaited_spark_properties(&self) -> Option<&str> {
+        self.native_gang()?.references.as_ref()?.spark_properties.as_deref()
+    }
+
+    /// Returns true if it is a Spark application that `spark-submit` has sent.
+    pub fn is_from_spark_submit(&self) -> bool {
+        self.native_gang().is_some_and(|gang| gang.is_from_spark_submit)
+    }
+
+    /// Returns true if its cluster must be able to run manifests of its framework.
+    pub fn needs_operator(&self) -> bool {
+        self.manifest.is_some() && !self.is_from_spark_submit()
+    }
+
+    /// Returns true if a Service with this selector is meant for pods of its manifest. `name` is the workload's.
+    pub fn is_selected_by(&self, selector: &BTreeMap<String, String>, name: &WorkloadName) -> bool {
+        let Some(gang) = self.native_gang().filter(|_| !selector.is_empty()) else { return false };
+        // The other labels of such a selector are the operator's too, which are unknown.
+        let mut name_labels = self.defined_kind().into_iter().flat_map(|kind| &kind.name_labels);
+        let is_named = name_labels.any(|label| selector.get(label).is_some_and(|value| value == name.as_str()));
+        let matches = |labels: &LabelSet| {
+            selector.iter().all(|(key, wanted)| {
+                labels.get(key).is_some_and(|own| own == wanted || (own == OWN_NAME && wanted == name.as_str()))
+            })
+        };
+        let groups = gang.groups.iter().chain(&gang.empty_groups);
+        is_named || groups.filter_map(|group| self.labels_of(&group.name)).any(|labels| matches(&labels))
+    }
+}

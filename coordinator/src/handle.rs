@@ -285,6 +285,8 @@ pub struct LogQuery {
     /// The only worker to read, counted from 0 in the order of the placement, without Ray's head
     /// and Spark's driver.
     pub worker: Option<u32>,
+    /// Another container of the pod than its main one.
+    pub container: Option<String>,
 }
 
 /// A handle for sending requests to a replica's core. Cheap to clone.

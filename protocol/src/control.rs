@@ -520,6 +520,10 @@ pub struct LogRequest {
     #[n(3, default)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub timestamps: bool,
+    /// Another container of the pod than its main one. Its log is not kept beyond the pod.
+    #[n(4, default, critical)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub container: Option<String>,
 }
 
 /// A request for a tunnel into an attempt: by default, one connection to the page that it serves,

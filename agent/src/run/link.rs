@@ -210,7 +210,11 @@ async fn write(mut stream: SendStream, mut outbox: Outbox, columns: IntegerLists
 async fn open_log(runtime: &AnyRuntime, request: &LogRequest) -> Result<AnyLog, AnyLogError> {
     let mut tries = if request.follow { LOG_TRIES } else { 0 };
     loop {
-        match runtime.logs(request.attempt, request.worker, request.follow).await {
+        let opened = match &request.container {
+            Some(container) => runtime.container_log(request.attempt, request.worker, container, request.follow).await,
+            None => runtime.logs(request.attempt, request.worker, request.follow).await,
+        };
+        match opened {
             Err(_) if tries > 0 => tries -= 1,
             opened => return opened,
         }

@@ -83,6 +83,22 @@ impl AnyRuntime {
         }
     }
 
+    /// Opens the log of another container than a member's main one. Only pods have these.
+    pub async fn container_log(
+        &self,
+        attempt: AttemptId,
+        worker: Option<u32>,
+        container: &str,
+        follow: bool,
+    ) -> Result<AnyLog, AnyLogError> {
+        match self {
+            AnyRuntime::Process(_) => Err(process::LogError::Unknown.into()),
+            AnyRuntime::Kubernetes(runtime) => {
+                Ok(AnyLog::Kubernetes(runtime.container_log(attempt, worker, container, follow).await?))
+            }
+        }
+    }
+
     /// Connects to the page that a live attempt serves.
     pub async fn page(&self, attempt: AttemptId) -> Result<Page, PageError> {
         match self {

@@ -17,8 +17,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinHandle;
 
 use super::api_client::ApiClient;
-use super::labels::attempt_selector;
-use super::logs::{KubernetesLog, LogError, PodLogReader, ReadMode};
+use super::logs::{KubernetesLog, LogError, PodLogReader, ReadMode, list_pods};
 use super::pods::{completion_index, has_ended, has_started, main_container, name_of, phase};
 use super::shared::Shared;
 use crate::runtime::page::gone;
@@ -60,8 +59,7 @@ impl JobWorkers {
     ) -> Result<KubernetesLog, LogError> {
         let attempt = self.attempt;
         let pods: Api<Pod> = Api::namespaced(shared.api.client(), &self.namespace);
-        let listed = shared.api.pages(&pods, &attempt_selector(attempt)).await;
-        let (listed, _) = listed.map_err(|error| LogError::Cluster(error.to_string()))?;
+        let listed = list_pods(&shared.api, Some(&self.namespace), attempt).await?;
         let state = shared.lock_attempts().get(&attempt).map(|handle| handle.state.subscribe());
         let is_worker = worker.is_none_or(|worker| (worker as usize) < self.count);
         let is_live = state.as_ref().is_some_and(|state| !state.borrow().is_final());

@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 
 use super::api_client::ApiClient;
 use super::labels::{GROUP, ROLE, attempt_selector};
-use super::pods::{group_of, is_terminating, name_of, phase};
+use super::pods::{group_of, has_started, is_terminating, name_of, phase};
 use crate::guard::plan::MEMBER;
 use crate::kube::Backoff;
 use crate::runtime::members;
@@ -110,13 +110,16 @@ impl KubernetesLog {
         source: LogSource<'_>,
         mode: ReadMode,
     ) -> Result<Self, LogError> {
-        let pods: Api<Pod> = match namespace {
-            Some(namespace) => Api::namespaced(api.client(), namespace),
-            None => Api::all(api.client()),
-        };
-        let listed = api.pages(&pods, &attempt_selector(attempt)).await;
-        let (all, _) = listed.map_err(|error| LogError::Cluster(error.to_string()))?;
-        let mut members = select(all, source)?;
+        Self::of_pods(api, mode, None, select(list_pods(api, namespace, attempt).await?, source)?)
+    }
+
+    /// Opens the logs of these pods: of this container, or else of their first.
+    pub(super) fn of_pods(
+        api: &ApiClient,
+        mode: ReadMode,
+        container: Option<&str>,
+        mut members: Vec<MemberPod>,
+    ) -> Result<Self, LogError> {
         let has_prefix = members.len() > 1;
         if mode == ReadMode::UntilEnded {
             members.retain(|member| phase(&member.pod) != "Pending");
@@ -132,7 +135,7 @@ impl KubernetesLog {
         for MemberPod { name, pod } in members {
             let prefix = has_prefix.then_some(name);
             let reader = PodLogReader { api: api.clone(), mode, prefix, chunks: chunks.clone() };
-            tokio::spawn(reader.run(pod, open.clone()));
+            tokio::spawn(reader.run(pod, container.map(str::to_owned), open.clone()));
         }
         Ok(log)
     }
@@ -170,9 +173,23 @@ impl KubernetesLog {
     }
 }
 
+/// Returns all pods of an attempt.
+pub(super) async fn list_pods(
+    api: &ApiClient,
+    namespace: Option<&str>,
+    attempt: AttemptId,
+) -> Result<Vec<Pod>, LogError> {
+    let pods: Api<Pod> = match namespace {
+        Some(namespace) => Api::namespaced(api.client(), namespace),
+        None => Api::all(api.client()),
+    };
+    let listed = api.pages(&pods, &attempt_selector(attempt)).await;
+    Ok(listed.map_err(|error| LogError::Cluster(error.to_string()))?.0)
+}
+
 /// A pod with the name of its member.
 pub(super) struct MemberPod {
-    name: String,
+    pub name: String,
     pub pod: Pod,
 }
 
@@ -286,14 +303,14 @@ pub(super) struct PodLogReader {
 
 impl PodLogReader {
     /// Reads the log. Drops `open` once it is open or can't be opened.
-    async fn run(self, pod: Pod, open: mpsc::Sender<()>) {
+    async fn run(self, pod: Pod, container: Option<String>, open: mpsc::Sender<()>) {
         let (Some(name), Some(namespace)) = (&pod.metadata.name, &pod.metadata.namespace) else { return };
         let pods: Api<Pod> = Api::namespaced(self.api.client(), namespace);
         let follow = self.mode != ReadMode::Now;
-        if self.mode == ReadMode::Follow && !self.wait_for_start(&pods, name).await {
+        if self.mode == ReadMode::Follow && !self.wait_for_start(&pods, name, container.as_deref()).await {
             return;
         }
-        let container = pod.spec.as_ref().and_then(|spec| spec.containers.first()).map(|c| c.name.clone());
+        let container = container.or_else(|| Some(pod.spec.as_ref()?.containers.first()?.name.clone()));
         let parameters = LogParams { follow, container, timestamps: true, ..LogParams::default() };
         if let Err(error) = self.read(&pods, name, &parameters, open).await {
             let _ = self.chunks.send(Err(error)).await;
@@ -313,13 +330,17 @@ impl PodLogReader {
         self.copy(opened.map_err(std::io::Error::other)?).await
     }
 
-    /// Waits until the pod's containers run or have run. Returns false if the pod is gone or nobody
-    /// reads the log any more.
-    async fn wait_for_start(&self, pods: &Api<Pod>, name: &str) -> bool {
+    /// Waits until the pod's containers run or have run, or this init container. Returns false if the pod is gone or
+    /// nobody reads the log any more.
+    async fn wait_for_start(&self, pods: &Api<Pod>, name: &str, container: Option<&str>) -> bool {
+        let is_initializing = |pod: &Pod| {
+            let mut all = pod.status.iter().flat_map(|status| status.init_container_statuses.iter().flatten());
+            all.any(|status| Some(status.name.as_str()) == container && has_started(status))
+        };
         let mut backoff = Backoff::new();
         loop {
             match self.api.send(pods.get_opt(name)).await {
-                Ok(Some(pod)) if phase(&pod) != "Pending" => return true,
+                Ok(Some(pod)) if phase(&pod) != "Pending" || is_initializing(&pod) => return true,
                 Ok(Some(_)) => tokio::time::sleep(START_INTERVAL).await,
                 Ok(None) => return false,
                 Err(_) => backoff.wait().await,

@@ -69,6 +69,7 @@ mod unauthenticated;
 mod verdict;
 mod waits;
 mod watching;
+mod worker_pods;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock};

@@ -27,7 +27,7 @@ use super::workloads::{key, no_workload};
 use coordinator::handle::{Consistency, LogQuery};
 
 /// How often to check whether a queued workload has got its first attempt.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long to wait for the first chunk of a followed log before the response begins. Errors within this time get a
 /// proper HTTP status.
 const FIRST_CHUNK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -48,11 +48,13 @@ enum LogSource {
 }
 
 /// The parameters of a request.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct LogRequest {
     /// `None` selects the last attempt.
     pub attempt: Option<AttemptNumber>,
     pub worker: Option<u32>,
+    /// Another container than the member's main one.
+    pub container: Option<String>,
     pub follow: bool,
     pub window: Window,
 }
@@ -68,6 +70,7 @@ pub async fn get(
     let requested = LogRequest {
         attempt: params.parsed::<u32>("attempt")?.map(AttemptNumber),
         worker: params.parsed("worker")?,
+        container: None,
         follow: params.switch("follow")?,
         window: Window::of(&params)?,
     };
@@ -76,7 +79,7 @@ pub async fn get(
 
 /// Opens a log.
 pub(crate) async fn read(api: Api, key: WorkloadKey, requested: LogRequest) -> Result<Body, ApiError> {
-    match find(&api, &key, requested, Consistency::Linearizable).await? {
+    match find(&api, &key, requested.clone(), Consistency::Linearizable).await? {
         LogSource::Log { query, lines, is_merged } => {
             let read = async |query: LogQuery| {
                 let log = match (open(&api, query.clone()).await, lines.clone()) {
@@ -89,7 +92,9 @@ pub(crate) async fn read(api: Api, key: WorkloadKey, requested: LogRequest) -> R
             let tail = Tail::of(read(LogQuery { follow: false, ..query.clone() }).await?, count, is_merged).await?;
             Ok(filtered(read(query).await?, tail))
         }
-        LogSource::Pending if requested.follow => Ok(requested.window.by_time(wait_and_read(api, key, requested))),
+        LogSource::Pending if requested.follow => {
+            Ok(requested.window.by_time(wait_and_read(api, key, requested.clone())))
+        }
         LogSource::Pending => Err(ApiError::NotFound(format!(
             "workload {key} has no log yet: it has not been placed; use follow=true to wait for it"
         ))),
@@ -113,11 +118,11 @@ async fn find(
     requested: LogRequest,
     consistency: Consistency,
 ) -> Result<LogSource, ApiError> {
-    let found = api.look(consistency, key.clone(), move |_, workload| select_log(workload, requested));
+    let found = api.look(consistency, key.clone(), move |_, workload| select_log(workload, &requested));
     found.await?.ok_or_else(|| no_workload(key))
 }
 
-fn select_log(workload: &Workload, requested: LogRequest) -> LogSource {
+fn select_log(workload: &Workload, requested: &LogRequest) -> LogSource {
     if let Some(why) = crate::workloads::schedules::no_log(workload) {
         return LogSource::NoLog(why);
     }
@@ -128,9 +133,8 @@ fn select_log(workload: &Workload, requested: LogRequest) -> LogSource {
             workload.key
         ));
     }
-    // The workers of a Job are its completions, which may be more than run at once.
     let completions = completions(workload).map_or(0, |completions| completions.total);
-    let workers = |attempt: &Attempt| workers(attempt).max(completions);
+    let workers = |attempt: &Attempt| numbered_workers(workload, attempt);
     let attempts = &workload.attempts;
     let chosen = match requested.attempt {
         None => attempts.last(),
@@ -152,11 +156,12 @@ fn select_log(workload: &Workload, requested: LogRequest) -> LogSource {
                 attempt: workload.attempt_id(attempt.number),
                 follow: requested.follow && attempt.ended_at.is_none(),
                 worker: requested.worker,
+                container: requested.container.clone(),
                 timestamps: requested.window.needs_times(),
             };
             let has_run = attempt.running_at.or(attempt.ended_at).is_some();
             let has_ranks = workload.spec.framework() == Ok(Framework::Batch) && workload.spec.defined_kind().is_none();
-            let rank = requested.worker.filter(|_| has_run && has_ranks);
+            let rank = requested.worker.filter(|_| has_run && has_ranks && requested.container.is_none());
             let lines = rank.map(|rank| MemberLines::new(attempt.full_placement(), completions, rank));
             let is_batch = workload.spec.framework() == Ok(Framework::Batch);
             let members = attempt.full_placement().iter().map(GroupPlacement::members).sum::<u32>().max(completions);
@@ -176,6 +181,12 @@ fn select_log(workload: &Workload, requested: LogRequest) -> LogSource {
 /// Returns the number of members, without Ray's head and Spark's driver.
 pub(crate) fn workers(attempt: &Attempt) -> u32 {
     attempt.full_placement().iter().filter(|group| !is_fixed(&group.group)).map(GroupPlacement::members).sum()
+}
+
+/// Returns the number of workers that a user can name. Those of a Job are its completions, which may be more than run
+/// at once.
+pub(crate) fn numbered_workers(workload: &Workload, attempt: &Attempt) -> u32 {
+    workers(attempt).max(completions(workload).map_or(0, |completions| completions.total))
 }
 
 /// Requests a log, and waits for its first chunk.
@@ -215,7 +226,7 @@ fn body(api: Api, first: Option<Chunk>, chunks: mpsc::Receiver<Chunk>) -> Body {
 fn wait_and_read(api: Api, key: WorkloadKey, requested: LogRequest) -> Body {
     let log = async move {
         loop {
-            match find(&api, &key, requested, Consistency::Stale).await {
+            match find(&api, &key, requested.clone(), Consistency::Stale).await {
                 Ok(LogSource::Log { query, .. }) => return body(api.clone(), None, api.handle().logs(query)),
                 Ok(LogSource::Pending) => tokio::select! {
                     () = tokio::time::sleep(POLL_INTERVAL) => {}

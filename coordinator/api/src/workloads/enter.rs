@@ -17,11 +17,11 @@ use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use super::dashboard::upgrade_to_bytes;
 use super::tunnel::{Destination, Upgrade, words};
 use crate::Api;
+use crate::dry_run::DryRun;
 use crate::errors::ApiError;
-use crate::logs::workers;
+use crate::logs::numbered_workers;
 use crate::params::Params;
 use crate::sign_in::Session;
-use crate::workloads::tasks::status::completions;
 use crate::workloads::{key, no_workload};
 
 /// The most subprotocols and ports that a request may name.
@@ -110,12 +110,7 @@ fn read_stream(subresource: Subresource, request: &Request) -> Result<Stream, Ap
 }
 
 fn refuse_dry_run(params: &Params) -> Result<(), ApiError> {
-    match params.given("dryRun") {
-        Some(_) => {
-            Err(ApiError::Malformed("dryRun: it is not supported for connections into jobs: leave it out".into()))
-        }
-        None => Ok(()),
-    }
+    DryRun::read(params.given("dryRun"))?.refuse_for("connections into jobs")
 }
 
 fn port(text: &str) -> Result<u32, ApiError> {
@@ -129,8 +124,7 @@ async fn admit(api: &Api, key: WorkloadKey, worker: Option<u32>, noun: &'static 
     let found = api.look(Consistency::Linearizable, key.clone(), move |view, workload| {
         session.as_deref().map_or(Ok(()), |session| check_entry(view.state, session, workload))?;
         let destination = Destination::of(workload, noun)?;
-        let completions = completions(workload).map_or(0, |completions| completions.total);
-        let count = workload.attempts.last().map_or(0, workers).max(completions);
+        let count = workload.attempts.last().map_or(0, |attempt| numbered_workers(workload, attempt));
         match worker.filter(|worker| *worker >= count) {
             Some(worker) => Err(ApiError::NotFound(format!(
                 "workload {} has no worker {worker}: it has {count}, numbered from 0",

@@ -5,20 +5,16 @@ use hyper::{Method, Request, StatusCode, header};
 use hyper_util::rt::TokioIo;
 use k8s_openapi::api::core::v1::Pod;
 use kube::Api;
-use protocol::control::LaunchOrder;
 use protocol::ids::AttemptId;
 use protocol::tunnel::{Service, Stream, Subresource, Target};
-use protocol::workload::is_fixed;
 use tokio_tungstenite::tungstenite::handshake::client::generate_key;
 
 use super::super::api_client::ApiClient;
-use super::super::job_logs::JobWorkers;
-use super::super::labels::{ROLE, attempt_selector};
-use super::super::logs::{LogSource, is_of, label, select};
+use super::super::labels::attempt_selector;
 use super::super::pods::{main_container, name_of, phase};
 use super::super::shared::Shared;
+use super::super::worker_pods::pods_of_worker;
 use super::{LINGER, PodPort};
-use crate::runtime::members;
 use crate::runtime::page::{Page, PageError, REACH};
 
 /// The name of the only container in the coordinator's view of a member.
@@ -30,7 +26,7 @@ pub(in super::super) async fn open(shared: &Shared, attempt: AttemptId, target: 
     let opening = async {
         let pods: Api<Pod> = Api::namespaced(shared.api.client(), namespace);
         let (all, _) = shared.api.pages(&pods, &attempt_selector(attempt)).await.map_err(refused)?;
-        let pod = candidates(all, &order, target.worker).into_iter().find(|pod| phase(pod) == "Running");
+        let pod = pods_of_worker(all, &order, target.worker).into_iter().find(|pod| phase(pod) == "Running");
         let pod = pod.ok_or_else(|| refused("its pod is not running: it has not started yet, or has ended"))?;
         match target.service {
             Service::Port(port) => {
@@ -46,27 +42,6 @@ pub(in super::super) async fn open(shared: &Shared, attempt: AttemptId, target: 
 
 fn refused(reason: impl ToString) -> PageError {
     PageError::Refused(reason.to_string())
-}
-
-/// Returns the pods that a worker stands for, as its log does. Without one: the head or the driver, or else all members.
-fn candidates(mut all: Vec<Pod>, order: &LaunchOrder, worker: Option<u32>) -> Vec<Pod> {
-    let placement = &order.placement;
-    if worker.is_none() && placement.iter().any(|group| is_fixed(&group.group)) {
-        // Ray's submitter has a role.
-        all.retain(|pod| {
-            label(pod, ROLE).is_none() && placement.iter().any(|own| is_fixed(&own.group) && is_of(pod, own))
-        });
-        return all;
-    }
-    let source = match worker.filter(|_| order.spec.defined_kind().is_none()) {
-        None => LogSource::Members { placement, worker },
-        Some(number) => match (JobWorkers::of(order), members::worker(order, number)) {
-            (Some(job), _) => return job.select(all, worker).into_iter().map(|(_, pod)| pod).collect(),
-            (None, Some((group, index))) => LogSource::Worker { group, index, number },
-            (None, None) => return vec![],
-        },
-    };
-    select(all, source).unwrap_or_default().into_iter().map(|member| member.pod).collect()
 }
 
 async fn connect(api: &ApiClient, namespace: &str, pod: &Pod, stream: &Stream) -> Result<Page, PageError> {

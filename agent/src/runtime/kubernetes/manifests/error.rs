@@ -46,6 +46,12 @@ pub enum ManifestError {
         "the cluster does not know SparkApplication any more; install the Spark operator, or write it as spec.spark"
     )]
     NoOperator,
+    /// The coordinators have withheld an object that grew while the workload was queued.
+    #[error(
+        "with {0}, the workload's ConfigMaps and Services exceed their limits: make them smaller, or create the large \
+         ones in the clusters instead"
+    )]
+    Withheld(String),
     /// A group asks for a share of a GPU on nodes with whole ones.
     #[error(
         "group {group} asks for {asked} of a GPU, and its nodes give out whole GPUs only; this is an error of the coordinator"

@@ -15,6 +15,9 @@ mod pod;
 mod priority;
 mod ray;
 mod spark;
+mod spark_submit;
+#[cfg(test)]
+mod spark_submit_tests;
 mod task;
 #[cfg(test)]
 mod tests;
@@ -38,6 +41,10 @@ pub(super) fn objects(
     framework: Framework,
     manifest: &NativeManifest,
 ) -> Result<FrameworkObjects, ManifestError> {
+    if let Some(withheld) = layout.order.spec.objects.iter().find(|own| own.content.is_none() && own.digest.is_empty())
+    {
+        return Err(ManifestError::Withheld(format!("{:?} {}", withheld.kind, withheld.name)));
+    }
     let mut object = layout.order.spec.pod_source().unwrap_or_default();
     layout.use_own_config_maps(&mut object);
     priority::replace_classes(manifest.kind(), &mut object, &layout.rules.priority_classes);
@@ -50,6 +57,7 @@ pub(super) fn objects(
             match framework {
                 Framework::Batch => job::objects(layout, object),
                 Framework::Ray => ray::objects(layout, object),
+                Framework::Spark if layout.order.spec.is_from_spark_submit() => spark_submit::objects(layout, object),
                 Framework::Spark => spark::objects(layout, object),
             }
         }

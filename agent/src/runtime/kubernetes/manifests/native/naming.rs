@@ -28,9 +28,10 @@ const FIXED_NAMES: [(&str, &str); 4] = [
 ];
 
 /// Returns the name that a submitted object gets unless it is taken. `None` for a manifest that was submitted below
-/// feature level 7.
+/// feature level 7, or by `spark-submit`.
 pub(in crate::runtime::kubernetes) fn preferred_name(order: &LaunchOrder) -> Option<String> {
-    let policy = order.spec.run_policy();
+    // A driver that outlives its attempt must not keep the next one from starting, and nothing relies on its name.
+    let policy = order.spec.run_policy().filter(|_| !order.spec.is_from_spark_submit());
     let kind =
         order.spec.manifest.as_ref()?.kind().filter(|_| policy.is_some() || order.spec.defined_kind().is_some())?;
     let in_host_names = job_index(order).map_or(&order.key.name, |task| &task.parent);

@@ -56,7 +56,7 @@ pub(super) fn objects(layout: &Layout<'_>, mut object: Value) -> Result<Framewor
 }
 
 /// Keeps the executors of an application with dynamic allocation within their placement.
-fn limit_dynamic_allocation(layout: &Layout<'_>, spec: &mut Value, executors: &GroupPlacement) {
+pub(super) fn limit_dynamic_allocation(layout: &Layout<'_>, spec: &mut Value, executors: &GroupPlacement) {
     const PREFIX: &str = "spark.dynamicAllocation";
     let is_in_fields = spec["dynamicAllocation"]["enabled"] == true;
     let property = spec["sparkConf"][format!("{PREFIX}.enabled")].as_str();
@@ -76,7 +76,7 @@ fn limit_dynamic_allocation(layout: &Layout<'_>, spec: &mut Value, executors: &G
 /// Adapts the driver's or the executors' part of the application, and returns its pod template. All
 /// changes are in the template, which Spark itself reads, so that they apply without the operator's
 /// webhook, too.
-fn adapt_part(
+pub(super) fn adapt_part(
     layout: &Layout<'_>,
     part: &mut Value,
     placement: &GroupPlacement,

@@ -7,6 +7,8 @@
 //! `/opt/spark/conf` stays in effect. And executors get no copy of that folder, because nothing
 //! would ensure its deletion.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
 
 use super::super::super::kinds::{Kind, Manifest};
@@ -32,18 +34,51 @@ pub(super) fn objects(application: &Application<'_>, executor: &Value) -> Result
     conf::check(&application.spec.conf)?;
     let layout = application.layout;
     let service = format!("{}-driver-svc", application.name);
-    let properties = json!({
+    let mut pod = driver_pod(application)?;
+    let properties = with_properties(layout, &application.name, &mut pod, &properties(application, &service), executor);
+    let source = json!({"emptyDir": {}});
+    Volume { name: "spark-local-dir-1", source, path: SCRATCH, access: Access::Write }.mount(&mut pod);
+    Ok(vec![
+        properties,
+        Manifest { kind: Kind::Service, name: service.clone(), object: driver_service(layout, &service) },
+        Manifest { kind: Kind::Pod, name: application.driver_pod(), object: pod },
+    ])
+}
+
+/// Returns the ConfigMap with a driver's properties and the template of its executors, and mounts it in its pod.
+pub(in super::super) fn with_properties(
+    layout: &Layout<'_>,
+    name: &str,
+    pod: &mut Value,
+    properties: &BTreeMap<String, String>,
+    executor: &Value,
+) -> Manifest {
+    let source = json!({"configMap": {"name": name}});
+    Volume { name: "spark-conf", source, path: FOLDER, access: Access::Read }.mount(pod);
+    let properties = conf::to_file(properties.iter().map(|(key, value)| (key.as_str(), value.as_str())));
+    let object = json!({
         "apiVersion": "v1",
         "kind": "ConfigMap",
-        "metadata": layout.metadata(&application.name, layout.labels()),
+        "metadata": layout.metadata(name, layout.labels()),
         "immutable": true,
-        "data": {PROPERTIES: properties(application, &service), EXECUTOR: pod_template(executor)},
+        "data": {PROPERTIES: properties, EXECUTOR: pod_template(executor)},
     });
-    Ok(vec![
-        Manifest { kind: Kind::ConfigMap, name: application.name.clone(), object: properties },
-        Manifest { kind: Kind::Service, name: service.clone(), object: driver_service(layout, &service) },
-        Manifest { kind: Kind::Pod, name: application.driver_pod(), object: driver_pod(application)? },
-    ])
+    Manifest { kind: Kind::ConfigMap, name: name.to_owned(), object }
+}
+
+/// Returns the path of these properties in the pod.
+pub(in super::super) fn properties_file() -> String {
+    format!("{FOLDER}/{PROPERTIES}")
+}
+
+/// Returns the properties with which a driver creates its executors from that template.
+pub(in super::super) fn executor_properties(application: &str, container: &str) -> [(&'static str, String); 4] {
+    [
+        ("spark.kubernetes.executor.podNamePrefix", application.to_owned()),
+        ("spark.kubernetes.executor.podTemplateFile", format!("{FOLDER}/{EXECUTOR}")),
+        ("spark.kubernetes.executor.podTemplateContainerName", container.to_owned()),
+        ("spark.kubernetes.executor.disableConfigMap", "true".to_owned()),
+    ]
 }
 
 /// Returns a headless Service, whose host name resolves to the driver's address.
@@ -69,7 +104,7 @@ fn driver_pod(application: &Application<'_>) -> Result<Value, ManifestError> {
         field_variable("SPARK_DRIVER_BIND_ADDRESS", "status.podIP"),
     ])?;
     let mut pod = application.layout.sample(&application.driver_pod(), &template).object;
-    let mut arguments = vec![json!("driver"), json!("--properties-file"), json!(format!("{FOLDER}/{PROPERTIES}"))];
+    let mut arguments = vec![json!("driver"), json!("--properties-file"), json!(properties_file())];
     let class = match Language::of(&spec.main) {
         Language::Python => Some("org.apache.spark.deploy.PythonRunner"),
         Language::R => Some("org.apache.spark.deploy.RRunner"),
@@ -81,10 +116,6 @@ fn driver_pod(application: &Application<'_>) -> Result<Value, ManifestError> {
     }
     arguments.push(json!(literal(&application.main())));
     arguments.extend(application.arguments());
-    let source = json!({"configMap": {"name": application.name}});
-    Volume { name: "spark-conf", source, path: FOLDER, access: Access::Read }.mount(&mut pod);
-    let source = json!({"emptyDir": {}});
-    Volume { name: "spark-local-dir-1", source, path: SCRATCH, access: Access::Write }.mount(&mut pod);
     let container = &mut pod["spec"]["containers"][0];
     container["args"] = json!(arguments);
     container["ports"] = json!(PORTS.map(|(name, port)| json!({"name": name, "containerPort": port})));
@@ -107,7 +138,7 @@ fn application_id(layout: &Layout<'_>) -> String {
 
 /// Returns the user's properties, with Tidewater's own for addresses and resources of the driver
 /// and its executors.
-fn properties(application: &Application<'_>, service: &str) -> String {
+fn properties(application: &Application<'_>, service: &str) -> BTreeMap<String, String> {
     let Application { layout, spec, image, name, .. } = application;
     let (driver, executor) =
         (SparkResources::of(application, application.driver), SparkResources::of(application, application.executors));
@@ -127,10 +158,6 @@ fn properties(application: &Application<'_>, service: &str) -> String {
         ("spark.driver.memory", driver.heap),
         ("spark.driver.memoryOverhead", driver.overhead),
         ("spark.kubernetes.container.image", (*image).to_owned()),
-        ("spark.kubernetes.executor.podNamePrefix", name.clone()),
-        ("spark.kubernetes.executor.podTemplateFile", format!("{FOLDER}/{EXECUTOR}")),
-        ("spark.kubernetes.executor.podTemplateContainerName", EXECUTOR_CONTAINER.to_owned()),
-        ("spark.kubernetes.executor.disableConfigMap", "true".to_owned()),
         ("spark.kubernetes.executor.request.cores", executor.cpu.clone()),
         ("spark.kubernetes.executor.limit.cores", executor.cpu),
         ("spark.executor.instances", application.executors.members().to_string()),
@@ -138,6 +165,7 @@ fn properties(application: &Application<'_>, service: &str) -> String {
         ("spark.executor.memory", executor.heap),
         ("spark.executor.memoryOverhead", executor.overhead),
     ];
+    own.extend(executor_properties(name, EXECUTOR_CONTAINER));
     own.push((
         "spark.kubernetes.resource.type",
         match language {
@@ -160,5 +188,5 @@ fn properties(application: &Application<'_>, service: &str) -> String {
     all.entry(AUTHENTICATE.to_owned()).or_insert_with(|| "true".to_owned());
     all.entry("spark.app.name".to_owned()).or_insert_with(|| layout.order.key.name.to_string());
     all.extend(own.into_iter().map(|(key, value)| (key.to_owned(), value)));
-    conf::to_file(all.iter().map(|(key, value)| (key.as_str(), value.as_str())))
+    all
 }

@@ -18,6 +18,7 @@ use application::Application;
 
 pub(in crate::runtime::kubernetes) use application::DRIVER_CONTAINER;
 pub(super) use application::{EXECUTOR_CONTAINER, MAX_APPLICATION_NAME, SPARK_COMMAND};
+pub(super) use driver::{executor_properties, properties_file, with_properties};
 pub(super) use operator::authenticate;
 
 /// Lays out the workload's application.

@@ -176,6 +176,12 @@ pub fn waiting(waiting: &Waiting) -> String {
     }
 }
 
+/// The planner takes the wait for objects for a backoff, and its reason may be older than the end of that wait.
+fn awaits_objects(workload: &Workload, reason: Option<&Waiting>) -> bool {
+    let is_delayed = reason.is_some_and(|reason| matches!(reason.cause, WaitCause::Backoff { .. }));
+    workload.awaits_objects(UnixMs(if is_delayed { 0 } else { access::now().saturating_mul(1_000) }))
+}
+
 /// Explains the phase of a workload in one sentence. `reason` is the planner's, if it is known.
 pub fn message(workload: &Workload, reason: Option<&Waiting>) -> String {
     let of_tasks = crate::workloads::tasks::status::message(workload, reason);
@@ -186,6 +192,7 @@ pub fn message(workload: &Workload, reason: Option<&Waiting>) -> String {
     match (workload.phase, last) {
         (Phase::Queued, _) if workload.spec.is_scaled_to_zero() => "scaled to 0".into(),
         (Phase::Queued, _) if workload.spec.hold => "on hold until it is released".into(),
+        (Phase::Queued, _) if awaits_objects(workload, reason) => workload.describe_awaited_objects(),
         (Phase::Queued, _) => reason.map_or_else(|| "queued".into(), waiting),
         (Phase::Unknown, Some(a)) => {
             format!("cluster {} is unreachable; attempt {} may still run there", a.cluster, a.number)

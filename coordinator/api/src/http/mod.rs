@@ -9,3 +9,4 @@ pub mod origin;
 pub mod paging;
 pub mod params;
 pub mod server;
+pub(crate) mod websocket;

@@ -4,6 +4,7 @@ use serde_json::Value;
 
 use super::call::Call;
 use super::document::SentMetadata;
+use super::kinds::Store;
 use super::object::metadata_text;
 use crate::errors::ApiError;
 
@@ -42,8 +43,11 @@ pub fn check_identity(call: &Call, before: &Value, sent: &SentMetadata) -> Resul
             "the namespace of the provided object does not match the namespace sent on the request".into(),
         ));
     }
-    if !sent.finalizers.is_empty() {
-        return Err(kind.invalid_field(name, "metadata.finalizers", "they are not supported: leave them out"));
+    if !sent.finalizers.is_empty() && !matches!(kind.store, Store::Workloads(_)) {
+        return Err(kind.invalid_field(name, "metadata.finalizers", "only jobs can have them: leave them out"));
+    }
+    if sent.owner_references.iter().any(|owner| owner.uid.is_empty()) {
+        return Err(kind.invalid_field(name, "metadata.ownerReferences.uid", "uid must not be empty"));
     }
     if before.is_null() {
         return match sent.resource_version.is_empty() {

@@ -1,10 +1,10 @@
-//! Keeps a native object's `suspend` and Kueue's labels in step with the fields of its workload.
+//! Keeps a native object's `suspend`, `parallelism: 0` and Kueue's labels in step with the fields of its workload.
 
 use coordinator::handle::Consistency;
 use engine::commands::EditableFields;
 use engine::level::Level;
 use engine::state::Workload;
-use protocol::kinds::{KindSpec, set_at};
+use protocol::kinds::{Hook, KindSpec, set_at};
 use protocol::workload::{Controls, NativeManifest, SpecError};
 use serde_json::Value;
 
@@ -16,11 +16,34 @@ use crate::workloads::controls::priority_of;
 /// Shows a hold as `suspend`. A `suspend` that never held the workload stays as it was written: otherwise applying
 /// the same file again would look like a request to suspend it.
 pub(super) fn show_hold(mut object: Value, kind: &KindSpec, workload: &Workload) -> Value {
+    if is_paused(kind, &object) {
+        if workload.spec.hold {
+            return object;
+        }
+        // It was released in another way.
+        object = unpaused(&object, workload);
+    }
     if let Some(field) = kind.suspend.as_ref().filter(|_| workload.hold_changed_at().is_some())
         && (workload.spec.hold || field.get(&object, "").is_some())
         && !is_for_kueue(workload, &Controls::of_kind(Some(kind), &object))
     {
         set_at(&mut object, field.as_str(), workload.spec.hold.into());
+    }
+    object
+}
+
+/// Returns true for a Job with `parallelism: 0`. Kubernetes stops its pods until that is raised, as a hold does.
+fn is_paused(kind: &KindSpec, object: &Value) -> bool {
+    kind.hook == Some(Hook::Job) && object["spec"]["parallelism"] == 0
+}
+
+/// Returns an object with the parallelism of its gang, in place of 0.
+pub(super) fn unpaused(object: &Value, workload: &Workload) -> Value {
+    let mut object = object.clone();
+    if let Some(manifest) = &workload.spec.manifest
+        && manifest.kind().is_some_and(|kind| is_paused(kind, &object))
+    {
+        object["spec"]["parallelism"] = manifest.object()["spec"]["parallelism"].as_u64().unwrap_or(1).into();
     }
     object
 }
@@ -45,7 +68,8 @@ pub(super) async fn edit(
     if after.problems.iter().any(|problem| !before.problems.contains(problem)) {
         return Err(call.kind.invalid(name_of(current), after.problems));
     }
-    if before == after || workload.phase.is_terminal() {
+    let [was_paused, is_paused] = [current, new].map(|object| kind.is_some_and(|kind| is_paused(kind, object)));
+    if (before == after && was_paused == is_paused) || workload.phase.is_terminal() {
         return Ok(vec![]);
     }
     let mut warnings = vec![];
@@ -57,6 +81,9 @@ pub(super) async fn edit(
         } else {
             fields.hold = after.suspend;
         }
+    }
+    if was_paused || is_paused {
+        fields.hold = is_paused || (after.suspend && !is_for_kueue(workload, &after));
     }
     let pool = fields.pool.as_ref().map_or(&workload.pool, |path| path.name()).clone();
     let class = after.priority_class.clone();

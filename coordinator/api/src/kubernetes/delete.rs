@@ -61,7 +61,7 @@ impl Options {
         call.dry_run = DryRun::read(options.dry_run.iter().map(String::as_str).chain(call.params.given("dryRun")))?;
         let orphans = options.orphan_dependents == Some(true) || call.params.switch("orphanDependents")?;
         match options.propagation_policy.as_deref().or(call.params.text("propagationPolicy")) {
-            policy if (orphans || policy == Some("Orphan")) && call.kind.is_namespaced() => Err(ApiError::Malformed(
+            policy if (orphans || policy == Some("Orphan")) && is_of_workloads(call) => Err(ApiError::Malformed(
                 "propagationPolicy: a workload's members always end with it: write Background or Foreground".into(),
             )),
             None | Some("Background" | "Foreground" | "Orphan") => Ok(options),
@@ -73,15 +73,25 @@ impl Options {
 
     fn warnings(&self, call: &Call) -> Vec<String> {
         let warning = "gracePeriodSeconds is ignored: shorten spec.gracePeriod first, or use `tidewater cancel --now`";
-        Vec::from_iter((self.grace_period_seconds.is_some() && call.kind.is_namespaced()).then(|| warning.to_owned()))
+        Vec::from_iter((self.grace_period_seconds.is_some() && is_of_workloads(call)).then(|| warning.to_owned()))
     }
+}
+
+fn is_of_workloads(call: &Call) -> bool {
+    matches!(call.kind.store, Store::Workloads(_))
 }
 
 /// Deletes an object. A workload stays until its attempt has ended.
 pub async fn one(mut call: Call, body: &RequestBody) -> Result<Response, ApiError> {
     let options = Options::of(&mut call, body)?;
     let (object, copy) = read::existing(&call).await?;
-    copy.map_or(Ok(()), |copy| workloads::check_writable(&call, &copy))?;
+    if let Some(copy) = copy
+        && let Err(refusal) = workloads::check_writable(&call, &copy)
+    {
+        // Clients delete a Job, and then its pods.
+        let goes_anyway = copy.workload.delete_requested;
+        return if goes_anyway { Ok(json_response(StatusCode::OK, object.to_string())) } else { Err(refusal) };
+    }
     let ending = commit(&call, check(&call, &object, options.preconditions.as_ref())?).await?;
     let ending = match (call.kind.store, ending.filter(|_| !call.dry_run.is_on())) {
         (Store::Workloads(projection), Some(copy)) => workloads::object(projection, &copy, &call.name),
@@ -138,7 +148,7 @@ fn check(call: &Call, object: &Value, preconditions: Option<&Preconditions>) -> 
     let (uid, is_exact) = match kind.store {
         Store::Workloads(_) => (Deserialize::deserialize(&object["metadata"]["uid"]).ok(), version.is_some()),
         // The engine knows no UIDs of these, but another object would have another version.
-        Store::Configuration(_) => (None, version.or(uid).is_some()),
+        _ => (None, version.or(uid).is_some()),
     };
     Ok(Deletion { dry_run: call.dry_run, uid, version: is_exact.then(|| version_of(object)) })
 }
@@ -146,7 +156,7 @@ fn check(call: &Call, object: &Value, preconditions: Option<&Preconditions>) -> 
 /// Deletes the object in the request's path. Returns its workload if that is still ending.
 pub async fn commit(call: &Call, deletion: Deletion) -> Result<Option<WorkloadCopy>, ApiError> {
     let command = command(call, &call.name, deletion)?;
-    match workloads::key(call, &call.name) {
+    match workloads::key(call, &call.name).filter(|_| is_of_workloads(call)) {
         Some(key) => commit_end(&call.api, deletion.dry_run, &command, &key).await,
         None => submit(&call.api, deletion.dry_run, &command, |_, _| None).await,
     }
@@ -156,6 +166,11 @@ fn command(call: &Call, name: &str, deletion: Deletion) -> Result<Command, ApiEr
     let target = match call.kind.store {
         Store::Workloads(_) => workloads::key(call, name)
             .map(|key| (DeletionTarget::Workload { key: key.clone(), uid: None }, Command::Delete { key })),
+        Store::Objects(kind) => call.namespace.clone().map(|namespace| {
+            let what = DeletionTarget::Object { kind, namespace, name: name.to_owned() };
+            (what.clone(), Command::DeleteExactly { what, version: None })
+        }),
+        Store::Secrets => None,
         Store::Configuration(store) => (store.target)(name),
     };
     let (target, unconditional) = target.ok_or_else(|| call.kind.not_found(name))?;

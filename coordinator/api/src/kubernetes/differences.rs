@@ -79,8 +79,9 @@ impl Differences {
             }
             // These have their workload's version, but change less often.
             Projection::Pods | Projection::Events => {
-                (&object["metadata"]["labels"], &object["spec"], &object["status"], &object["message"])
-                    .hash(&mut hasher);
+                let metadata = ["labels", "annotations", "finalizers", "deletionTimestamp"];
+                metadata.map(|field| &object["metadata"][field]).hash(&mut hasher);
+                (&object["spec"], &object["status"], &object["message"]).hash(&mut hasher);
             }
         }
         hasher.finish()

@@ -52,7 +52,7 @@ pub struct OwnerReference {
     api_version: String,
     kind: String,
     name: String,
-    uid: String,
+    pub uid: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     controller: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -137,7 +137,7 @@ pub fn parse_object(call: &Call, body: &RequestBody) -> Result<Map<String, Value
     let value = match call.content_type() {
         "" | "application/json" => parse_json(body.bytes()?)?,
         "application/yaml" => parse_yaml(body.bytes()?)?,
-        protobuf::MEDIA_TYPE if call.kind.group() == "batch" => protobuf::parse_job(call.kind.name, body.bytes()?)?,
+        protobuf::MEDIA_TYPE if protobuf::is_known(call.kind) => protobuf::parse(call.kind.name, body.bytes()?)?,
         other => {
             return Err(ApiError::UnsupportedMediaType(format!(
                 "content type {other:?} is not supported: send application/json or application/yaml, as `kubectl create -f` does"

@@ -14,8 +14,12 @@ const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// The number of conflicts that an error names.
 const NAMED_CONFLICTS: usize = 64;
 /// The parts of an object that have owners.
-const MANAGED: [&[&str]; 5] = [
+const MANAGED: [&[&str]; 9] = [
     &["spec"],
+    &["data"],
+    &["binaryData"],
+    &["immutable"],
+    &["metadata", "finalizers"],
     &["metadata", "labels"],
     &["metadata", "annotations"],
     &["metadata", "ownerReferences"],

@@ -7,7 +7,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use protocol::api::ListMetadata;
 use protocol::ids::LogIndex;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::kinds::Kind;
 use super::object::{metadata_text, name_of, to_text};
@@ -31,6 +31,8 @@ pub enum Cell {
     Integer(&'static str),
     /// The length of a list.
     Count(&'static str),
+    /// The number of keys in the maps of these names.
+    Keys(&'static [&'static str]),
     Thousandths(&'static str),
     Of(fn(&Value) -> &str),
 }
@@ -204,7 +206,7 @@ fn table(columns: &[Column]) -> Value {
     let own = columns.iter().map(|column| {
         let kind = match column.cell {
             Cell::Text(_) | Cell::Of(_) => "string",
-            Cell::Integer(_) | Cell::Count(_) => "integer",
+            Cell::Integer(_) | Cell::Count(_) | Cell::Keys(_) => "integer",
             Cell::Thousandths(_) => "number",
         };
         define(column.name, kind, "", column.is_wide)
@@ -224,6 +226,7 @@ fn row(columns: &[Column], included: RowObject, object: &Value) -> Value {
         },
         Cell::Integer(pointer) => at(pointer).as_i64().unwrap_or(0).into(),
         Cell::Count(pointer) => at(pointer).as_array().map_or(0, Vec::len).into(),
+        Cell::Keys(maps) => maps.iter().filter_map(|map| object[map].as_object()).map(Map::len).sum::<usize>().into(),
         Cell::Thousandths(pointer) => match at(pointer).as_u64().unwrap_or(0) {
             whole if whole % 1000 == 0 => (whole / 1000).into(),
             part => (part as f64 / 1000.0).into(),

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::fields::{Manager, Managers};
 use super::kinds::KINDS;
 use super::patch::Patch;
-use super::protobuf::parse_job;
+use super::protobuf::parse;
 use super::selector::Selector;
 
 const WORDS: &[&str] =
@@ -101,7 +101,7 @@ proptest! {
 
     #[test]
     fn protobuf_is_read_or_rejected(job in message()) {
-        match parse_job("Job", &[&b"k8s\0"[..], &field(2, &job)].concat()) {
+        match parse("Job", &[&b"k8s\0"[..], &field(2, &job)].concat()) {
             Ok(job) => prop_assert!(job.is_object()),
             Err(error) => prop_assert_eq!(error.code().0, 400),
         }

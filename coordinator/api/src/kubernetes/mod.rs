@@ -1,7 +1,7 @@
 //! The verbs of all resources. They follow Kubernetes' conventions, and `legacy` adapts them for other clients.
 //!
 //! `kinds` lists what is served. All kinds share the handlers of their verbs, which work on JSON objects:
-//! `read`, `watch`, `write` and `delete`. Below them, `workloads` and `configuration` store the objects. Native
+//! `read`, `watch`, `write` and `delete`. Below them, `workloads`, `objects` and `configuration` store them. Native
 //! jobs, pods and events are `views` of workloads.
 
 mod call;
@@ -21,6 +21,7 @@ mod legacy;
 mod logs;
 mod namespaces;
 mod object;
+mod objects;
 mod openapi;
 mod patch;
 mod protobuf;
@@ -30,6 +31,7 @@ mod revisions;
 mod scale;
 mod schedules;
 mod selector;
+mod spark_submit;
 mod status;
 mod streams;
 mod views;
@@ -45,11 +47,12 @@ use futures_util::future::BoxFuture;
 
 use self::call::Call;
 use self::document::with_text_warnings;
-use self::kinds::{ADDED, KINDS, Kind, Verb, added_kind};
+use self::kinds::{ADDED, KINDS, Kind, Store, Verb, added_kind};
 use crate::Api;
 use crate::body::RequestBody;
 use crate::client::Client;
 use crate::errors::ApiError;
+use crate::http::websocket::WebSocket;
 use crate::routes::Routes;
 pub(crate) use configuration::Selection;
 pub(crate) use format::{Format, json_response};
@@ -70,8 +73,14 @@ impl KindRoute {
         Box::pin(async move { self.handle(api, request).await.into_response() })
     }
 
-    async fn handle(self, api: Api, request: Request) -> Result<Response, ApiError> {
+    async fn handle(self, api: Api, mut request: Request) -> Result<Response, ApiError> {
+        let socket = matches!(self.verb, Verb::List | Verb::ListAll).then(|| WebSocket::of(&mut request)).flatten();
         let (call, body) = Call::new(self.kind, api, request).await?;
+        if let Some(socket) = socket
+            && call.params.switch("watch")?
+        {
+            return Box::pin(watch::over_websocket(call, socket)).await;
+        }
         match body.is_large() {
             true => crate::http::offload::handle(Box::pin(self.dispatch(call, body))).await,
             false => self.dispatch(call, body).await,
@@ -86,6 +95,7 @@ impl KindRoute {
             }
             Verb::List | Verb::ListAll if call.params.switch("watch")? => Box::pin(watch::respond(call)).await,
             Verb::List | Verb::ListAll => Box::pin(read::list(&call)).await,
+            _ if matches!(call.kind.store, Store::Secrets) => Err(objects::no_secrets()),
             Verb::Create if call.kind.name == namespaces::KIND => namespaces::create(&call, &body),
             Verb::Update if call.kind.name == namespaces::KIND => namespaces::update(&call, &body),
             Verb::Patch if call.kind.name == namespaces::KIND => namespaces::patch(&call, &body),

@@ -27,6 +27,8 @@ struct ObjectMetadata<'a> {
     common: Metadata,
     #[serde(skip_serializing_if = "str::is_empty")]
     generate_name: &'a str,
+    #[serde(skip_serializing_if = "<[String]>::is_empty")]
+    finalizers: &'a [String],
     #[serde(skip_serializing_if = "Option::is_none")]
     owner_references: Option<&'a RawValue>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -58,6 +60,7 @@ impl<'a, Spec, Status> Object<'a, Spec, Status> {
         let metadata = ObjectMetadata {
             common,
             generate_name: client.map_or("", |client| &client.generate_name),
+            finalizers: client.map_or(&[], |client| &client.finalizers),
             owner_references: client.and_then(|client| raw(&client.owner_references)),
             managed_fields: client.and_then(|client| raw(&client.managed_fields)),
         };

@@ -76,9 +76,11 @@ fn apply_operations(object: &mut Value, operations: &[PatchOperation]) -> Result
     Ok(())
 }
 
-/// Returns the field that identifies the items of a list in a Job or CronJob, if they are merged.
-fn merge_key(list: &str) -> Option<&'static str> {
+/// Returns the field that identifies the items of a list in a built-in kind, if they are merged. `sent` are those of
+/// the patch.
+fn merge_key(list: &str, sent: &Value) -> Option<&'static str> {
     match list {
+        "ports" if sent[0].get("port").is_some() => Some("port"),
         "containers" | "initContainers" | "env" | "volumes" | "imagePullSecrets" | "resourceClaims" => Some("name"),
         "ephemeralContainers" | "schedulingGates" => Some("name"),
         "hostAliases" => Some("ip"),
@@ -111,7 +113,11 @@ fn merge_strategically(value: &mut Value, patch: &Value, indexed: &mut usize) ->
         fields.retain(|name, _| retained.contains(name.as_str()));
     }
     for (name, change) in changes.iter().filter(|(name, _)| !name.starts_with('$')) {
-        match (merge_key(name), &mut value[name], change) {
+        match (merge_key(name, change), &mut value[name], change) {
+            (None, Value::Array(names), Value::Array(added)) if name == "finalizers" => {
+                let known: HashSet<Value> = names.iter().cloned().collect();
+                names.extend(added.iter().filter(|name| !known.contains(name)).cloned());
+            }
             (Some(key), list, Value::Array(changes)) => {
                 let mut items = if let Value::Array(items) = list.take() { items } else { vec![] };
                 merge_list(&mut items, changes, key, indexed)?;
@@ -120,9 +126,15 @@ fn merge_strategically(value: &mut Value, patch: &Value, indexed: &mut usize) ->
             (_, field, _) => merge_strategically(field, change, indexed)?,
         }
     }
+    if let (Some(Value::Array(removed)), Some(Value::Array(names))) =
+        (changes.get("$deleteFromPrimitiveList/finalizers"), value.get_mut("finalizers"))
+    {
+        let removed: HashSet<&Value> = removed.iter().collect();
+        names.retain(|name| !removed.contains(name));
+    }
     for (directive, order) in changes {
         if let Some(name) = directive.strip_prefix("$setElementOrder/")
-            && let (Some(key), Some(Value::Array(items))) = (merge_key(name), value.get_mut(name))
+            && let (Some(key), Some(Value::Array(items))) = (merge_key(name, order), value.get_mut(name))
         {
             *indexed += items.iter().map(|item| item[key].to_string().len()).sum::<usize>();
             sort_list(items, order.as_array().map_or(&[], Vec::as_slice), key);

@@ -1,15 +1,18 @@
 //! Gets and lists objects.
 
 use axum::response::Response;
+use coordinator::handle::View;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use protocol::ids::LogIndex;
 use serde_json::Value;
 
 use super::call::Call;
+use super::configuration::Objects;
 use super::format::Format;
 use super::kinds::Store;
 use super::object::to_text;
+use super::objects;
 use super::selector::Selector;
 use super::views::{Projection, workload_object};
 use super::workloads::{self, Stored};
@@ -29,6 +32,8 @@ pub async fn find(call: &Call, name: &str) -> Result<Option<Found>, ApiError> {
         Store::Workloads(projection) => {
             workloads::get(call, projection, name).await?.map(|(object, copy)| (object, Some(copy)))
         }
+        Store::Objects(kind) => objects::get(call, kind, name).await?.map(|object| (object, None)),
+        Store::Secrets => None,
         Store::Configuration(store) => store.get(call, name).await?.map(|object| (object, None)),
     })
 }
@@ -68,17 +73,30 @@ pub async fn page(call: &Call, selector: Selector, of: String, exact: Option<Log
             let lister = Lister { projection, selector, format };
             Listing { scan, page, lister, count, shown: 0 }.respond(call.api.clone()).await
         }
-        Store::Configuration(store) => {
-            let selection = store.select(call, selector);
+        _ => {
+            let read = pages(call, selector);
             let response = call.api.read_aside(consistency, move |view| {
                 check_version(exact, view.state.applied)?;
-                let (objects, rest) = selection.page(view, &page);
+                let (objects, rest) = read(view, &page);
                 let items: Vec<_> = objects.iter().map(|object| format.item(object)).collect();
                 Ok(format.list(&page.metadata(view.state.applied, items.len(), rest), &items))
             });
             response.await?
         }
     }
+}
+
+/// Reads a page of the selected objects.
+type Pages = Box<dyn Fn(&View<'_>, &Page) -> Objects + Send>;
+
+/// Prepares to read the objects of a kind that is not made from workloads.
+fn pages(call: &Call, selector: Selector) -> Pages {
+    if let Store::Configuration(store) = call.kind.store {
+        let selection = store.select(call, selector);
+        return Box::new(move |view, page| selection.page(view, page));
+    }
+    let selection = objects::Selection::of(call, selector);
+    Box::new(move |view, page| selection.page(view.state, page))
 }
 
 fn check_version(exact: Option<LogIndex>, version: LogIndex) -> Result<(), ApiError> {
@@ -92,10 +110,10 @@ pub async fn all(call: &Call) -> Result<(BoxStream<'_, Result<Vec<Value>, ApiErr
     let consistency = call.params.consistency()?;
     let projection = match call.kind.store {
         Store::Workloads(projection) => projection,
-        Store::Configuration(store) => {
-            let selection = store.select(call, selector);
-            let (objects, version) =
-                call.api.read_aside(consistency, move |view| (selection.all(view), view.state.applied)).await?;
+        _ => {
+            let read = pages(call, selector);
+            let all = move |view: &View<'_>| (read(view, &Page::whole("")).0, view.state.applied);
+            let (objects, version) = call.api.read_aside(consistency, all).await?;
             return Ok((stream::iter([Ok(objects)]).boxed(), version));
         }
     };

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use axum::response::Response;
 use engine::Level;
+use futures_util::{TryStreamExt, stream};
 use protocol::ids::LogIndex;
 use serde_json::Value;
 
@@ -14,10 +15,11 @@ use super::kinds::Store;
 use super::object::{name_of, version_of};
 use super::read::Lister;
 use super::selector::Selector;
-use super::workloads;
+use super::{objects, workloads};
 use crate::client::Client;
 use crate::config::watch::{ConfigWatcher, by_name, expired, last_change};
 use crate::errors::ApiError;
+use crate::http::websocket::WebSocket;
 use crate::watch::{self, EventWriter, WatchStart, WholeWorkloads};
 use crate::workloads::scan::Scan;
 
@@ -50,6 +52,19 @@ pub async fn respond(call: Call) -> Result<Response, ApiError> {
     }
 }
 
+/// Sends each event of a watch as a message, as the fabric8 client expects.
+pub async fn over_websocket(call: Call, socket: WebSocket) -> Result<Response, ApiError> {
+    let api = call.api.clone();
+    let mut rest = vec![];
+    let lines = respond(call).await?.into_body().into_data_stream().map_ok(move |chunk| {
+        rest.extend_from_slice(&chunk);
+        let complete = rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
+        let text = String::from_utf8_lossy(rest.drain(..complete).as_slice()).into_owned();
+        stream::iter(Vec::from_iter(text.lines().map(|line| Ok::<_, axum::Error>(line.to_owned()))))
+    });
+    Ok(socket.send(api, lines.try_flatten()))
+}
+
 /// Returns the version after which a watch is to continue. As in Kubernetes, 0 means none.
 pub fn requested_version(call: &Call) -> Result<Option<LogIndex>, ApiError> {
     Ok(call.params.parsed("resourceVersion")?.filter(|version| *version > 0).map(LogIndex))
@@ -61,6 +76,7 @@ pub async fn open(call: &Call, selector: Selector, start: Start) -> Result<Respo
         Store::Workloads(projection) => {
             of_workloads(call, Lister { projection, selector, format: call.format }, start).await
         }
+        Store::Objects(_) | Store::Secrets => objects::watch(call, selector, start).await,
         Store::Configuration(store) => of_configuration(call, store, selector, start).await,
     }
 }

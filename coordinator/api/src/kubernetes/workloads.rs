@@ -21,8 +21,8 @@ use super::format::{Format, json_response};
 use super::kinds::Store;
 use super::object::{name_of, to_json, version_of};
 use super::selector::Selector;
-use super::views::{Projection, is_bare_pod, job_selector, member_of, workload_object};
-use super::{controls, revisions, schedules};
+use super::views::{Projection, is_bare_pod, job_selector, member_of, without_job_labels, workload_object};
+use super::{controls, revisions, schedules, spark_submit};
 use crate::archive::FoundWorkload;
 use crate::body::JsonResponse;
 use crate::errors::ApiError;
@@ -39,10 +39,17 @@ pub fn key(call: &Call, name: &str) -> Option<WorkloadKey> {
 
 /// Returns the workloads whose objects a request may select.
 pub async fn filter(call: &Call, projection: Projection, selector: &Selector) -> Result<WorkloadFilter, ApiError> {
-    let name = match selector.required(false, "metadata.name").filter(|_| projection == Projection::Pods) {
+    let pod = match projection {
+        Projection::Pods => selector.required(false, "metadata.name"),
+        Projection::Events => selector.required(false, "involvedObject.name"),
+        _ => None,
+    };
+    let name = match pod {
         // Until the pod exists, its name does not tell whether it is a bare one.
         Some(pod) if member_of(pod).is_some() => {
-            owner(call, projection, pod).await?.map(|own| own.workload.key.name.to_string())
+            let own = if projection == Projection::Events { find(call, pod).await? } else { None };
+            let owner = if own.is_some() { own } else { owner(call, Projection::Pods, pod).await? };
+            owner.map(|own| own.workload.key.name.to_string())
         }
         Some(pod) => Some(pod.to_owned()),
         None => projection.selected_workload(selector).map(str::to_owned),
@@ -51,7 +58,7 @@ pub async fn filter(call: &Call, projection: Projection, selector: &Selector) ->
         namespace: call.namespace.clone(),
         name,
         tenant: call.api.tenant(),
-        with_tasks: projection == Projection::Pods,
+        with_tasks: projection == Projection::Pods || pod.is_some(),
     })
 }
 
@@ -73,7 +80,8 @@ async fn owner(call: &Call, projection: Projection, name: &str) -> Result<Option
 
 /// Checks that the request's object is more than a member of this workload.
 pub fn check_writable(call: &Call, copy: &WorkloadCopy) -> Result<(), ApiError> {
-    if !matches!(call.kind.store, Store::Workloads(Projection::Pods)) || is_bare_pod(&copy.workload) {
+    let is_own = is_bare_pod(&copy.workload) && call.name == copy.workload.key.name.as_str();
+    if !matches!(call.kind.store, Store::Workloads(Projection::Pods)) || is_own {
         return Ok(());
     }
     let pod = &call.name;
@@ -89,7 +97,7 @@ pub async fn find(call: &Call, name: &str) -> Result<Option<WorkloadCopy>, ApiEr
 }
 
 pub fn object(projection: Projection, copy: &WorkloadCopy, name: &str) -> Option<Value> {
-    projection.objects(copy, &Selector::default()).into_iter().find(|object| name_of(object) == name)
+    projection.objects(copy, &Selector::named(name)).into_iter().find(|object| name_of(object) == name)
 }
 
 /// An object as it was stored.
@@ -137,6 +145,10 @@ pub async fn create(
         ApiError::AlreadyExists(_) => call.kind.exists(name),
         other => in_own_fields(call, projection, name, other),
     })?;
+    if let Some(driver) = shown.as_ref().ok().filter(|copy| copy.workload.spec.awaited_spark_properties().is_some()) {
+        // Its ConfigMap and Service may have come first.
+        Box::pin(spark_submit::complete(call, driver.workload.uid)).await?;
+    }
     Ok((stored(call, projection, name, shown.ok()).await?, warnings))
 }
 
@@ -172,13 +184,15 @@ pub async fn update(
         workload_of
     };
     let old = EditableFields::of(&workload.spec);
-    let before = self::workload(call, projection, current, read)?.spec;
-    let after = self::workload(call, projection, new, read)?;
+    let [old_object, new_object] = [current, new].map(|object| controls::unpaused(object, workload));
+    let before = self::workload(call, projection, &old_object, read)?.spec;
+    let after = self::workload(call, projection, &new_object, read)?;
     let fields = if workload.runs.is_none() {
         let stated_priority = after.spec.priority;
         let revised = revisions::changed_manifest(call, workload, [&before, &after.spec]);
         let revised = revised.map_err(|error| in_own_fields(call, projection, name, error))?;
-        let mut fields = changed_fields(call, projection, (current, before), (new, after.spec), &workload.spec)?;
+        let mut fields =
+            changed_fields(call, projection, (&old_object, before), (&new_object, after.spec), &workload.spec)?;
         if projection != Projection::Workload {
             let found = controls::edit(call, workload, [current, new], stated_priority, &mut fields).await?;
             warnings.extend(found.iter().map(ToString::to_string));
@@ -212,9 +226,14 @@ pub async fn update(
         return Ok(Stored::Json(current.clone()));
     }
     let key = workload.key.clone();
+    let is_released = workload.delete_requested && client.finalizers.is_empty();
     let edit =
         Edit { key: key.clone(), uid: workload.uid, version: version_of(current), fields, metadata: Arc::new(client) };
-    commit(call, projection, key, &Command::Edit(Box::new(edit))).await
+    match commit(call, projection, key, &Command::Edit(Box::new(edit))).await {
+        // The record has gone with its last finalizer.
+        Err(error) if is_released && error.code().0 == StatusCode::NOT_FOUND => Ok(Stored::Json(new.clone())),
+        result => result,
+    }
 }
 
 fn differs_only_in_hold(before: &WorkloadSpec, after: &WorkloadSpec) -> bool {
@@ -311,11 +330,14 @@ pub(super) fn comparable(kind: Option<&KindSpec>, object: &Value) -> Value {
     spec
 }
 
-/// Returns an object's specification without the selector that Jobs are shown with.
+/// Returns an object's specification without the selector and the labels that Jobs are shown with.
 pub fn own_spec(object: &Value) -> Cow<'_, Value> {
     let mut spec = Cow::Borrowed(&object["spec"]);
     if spec.get("selector").is_some_and(|selector| *selector == job_selector(name_of(object))) {
         spec.to_mut().as_object_mut().and_then(|fields| fields.remove("selector"));
+    }
+    if object["kind"] == "Job" && object["apiVersion"] == "batch/v1" {
+        without_job_labels(spec.to_mut());
     }
     spec
 }

@@ -18,6 +18,7 @@ use super::document::{self, into_object, parse_object};
 use super::fields::{Manager, Managers};
 use super::kinds::Store;
 use super::object::{metadata_text, name_of, to_text, version_of};
+use super::objects;
 use super::patch::{Patch, remove_nulls};
 use super::read::{Found, existing, find};
 use super::views::Projection;
@@ -35,7 +36,8 @@ pub async fn create(call: &Call, body: &RequestBody) -> Result<Response, ApiErro
     if !name_of(&object).is_empty() {
         // The engine takes the repeated creation of an identical configuration object for a success, and it knows
         // nothing of the names of members.
-        let needs_look = matches!(call.kind.store, Store::Configuration(_) | Store::Workloads(Projection::Pods));
+        let needs_look =
+            matches!(call.kind.store, Store::Configuration(_) | Store::Objects(_) | Store::Workloads(Projection::Pods));
         if needs_look && Box::pin(find(call, name_of(&object))).await?.is_some() {
             return Err(call.kind.exists(name_of(&object)));
         }
@@ -68,7 +70,10 @@ pub async fn update(call: &Call, body: &RequestBody) -> Result<Response, ApiErro
     let object = Value::from(parse_object(call, body)?);
     check_name(call, name_of(&object))?;
     let current = existing(call).await?;
-    require_version(call, &object)?;
+    // Helm relies on it that Kubernetes needs no version for these.
+    if !matches!(call.kind.store, Store::Objects(_)) {
+        require_version(call, &object)?;
+    }
     match write(call, Some(&current), object, None).await {
         Err(error @ ApiError::Conflict(_)) if lost_race(call, Some(&current), &error).await? => {
             Err(call.kind.conflict(&call.name, MODIFIED))
@@ -158,6 +163,9 @@ pub async fn store(
                 Stored::Json(object)
             })
         }
+        (Store::Objects(_) | Store::Secrets, _) => {
+            Box::pin(objects::put(call, before, &new, client, &mut warnings)).await.map(Stored::Json)
+        }
         (Store::Workloads(projection), Some((_, Some(copy)))) => {
             Box::pin(workloads::update(call, projection, (before, copy), &new, client, &mut warnings)).await
         }
@@ -231,7 +239,8 @@ fn prepare(call: &Call, before: &Value, new: &mut Value, applied: Option<&Value>
     }
     remove_nulls(new);
     check_type(call, new)?;
-    if new.get("spec").is_none() {
+    let is_object = matches!(kind.store, Store::Objects(_) | Store::Secrets);
+    if new.get("spec").is_none() && !is_object {
         new["spec"] = json!({});
     }
     let mut spec = None;
@@ -243,6 +252,7 @@ fn prepare(call: &Call, before: &Value, new: &mut Value, applied: Option<&Value>
             })
         }
         Store::Workloads(_) => document::decode::<IgnoredAny>(call, new),
+        Store::Objects(_) | Store::Secrets => objects::decode(call, new),
         Store::Configuration(store) => (store.decode)(call, new),
     }?;
     check_identity(call, before, &sent)?;
@@ -263,8 +273,9 @@ fn prepare(call: &Call, before: &Value, new: &mut Value, applied: Option<&Value>
         } else {
             to_text(&sent.owner_references)
         },
-        written_spec: to_text(&workloads::own_spec(new)),
+        written_spec: if is_object { String::new() } else { to_text(&workloads::own_spec(new)) },
         written_kind: kind.name.to_owned(),
+        finalizers: sent.finalizers,
     };
     if client.written_spec.len() > MAX_BODY {
         return Err(ApiError::TooLarge(format!("spec: it would have more than {MAX_BODY} bytes")));

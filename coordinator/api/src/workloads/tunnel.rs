@@ -10,7 +10,7 @@ use axum::response::{IntoResponse, Response};
 use coordinator::handle::{PageConnection, PageError};
 use engine::lifecycle::Phase;
 use engine::state::Workload;
-use hyper::upgrade::OnUpgrade;
+use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use protocol::api::dashboard::ATTEMPT;
 use protocol::control::PageRequest;
@@ -18,6 +18,7 @@ use protocol::ids::{AttemptId, ClusterName, WorkloadKey};
 use protocol::quic::relay;
 use protocol::tunnel::{Service, Target};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tracing::Instrument;
 
 use crate::Api;
 use crate::errors::ApiError;
@@ -139,32 +140,45 @@ impl Upgrade {
     /// Responds with status 101, and forwards bytes until either end closes, or the user's session ends.
     pub fn join(self, api: Api, tunnel: Tunnel, more_headers: &[(&'static str, Option<String>)]) -> Response {
         let Tunnel { connection, attempt, permit } = tunnel;
+        let mut response = self.run(api, more_headers, move |client| async move {
+            let _permit = permit;
+            if let Err(error) = relay(client, connection.bytes, LINGER).await {
+                tracing::debug!(%attempt, %error, "a tunnel broke off");
+            }
+        });
+        response.headers_mut().insert(ATTEMPT, HeaderValue::from(attempt.number.0));
+        response
+    }
+
+    /// Responds with status 101, and uses the connection until the replica stops or the user's session ends.
+    pub fn run<F: Future<Output = ()> + Send>(
+        self,
+        api: Api,
+        more_headers: &[(&'static str, Option<String>)],
+        speak: impl FnOnce(TokioIo<Upgraded>) -> F + Send + 'static,
+    ) -> Response {
         let mut response = StatusCode::SWITCHING_PROTOCOLS.into_response();
         let headers = response.headers_mut();
         headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
         headers.insert(header::UPGRADE, HeaderValue::from_static(self.protocol));
-        headers.insert(ATTEMPT, HeaderValue::from(attempt.number.0));
         for (name, value) in more_headers {
             if let Some(value) = value.as_ref().and_then(|value| HeaderValue::try_from(value).ok()) {
                 headers.insert(HeaderName::from_static(name), value);
             }
         }
-        let span = tracing::Span::current();
-        tokio::spawn(async move {
-            let _permit = permit;
-            let forwarding = async {
+        let task = async move {
+            let speaking = async {
                 // The client may have left before it got the response.
                 let Ok(upgraded) = self.pending.await else { return };
-                if let Err(error) = relay(TokioIo::new(upgraded), connection.bytes, LINGER).await {
-                    span.in_scope(|| tracing::debug!(%attempt, %error, "a tunnel broke off"));
-                }
+                speak(TokioIo::new(upgraded)).await;
             };
             tokio::select! {
-                () = forwarding => {}
+                () = speaking => {}
                 () = api.settings().stopping.cancelled() => {}
                 () = api.session_ended() => {}
             }
-        });
+        };
+        tokio::spawn(task.in_current_span());
         response
     }
 }

@@ -238,7 +238,11 @@ async fn serve(
             }
             Request::Logs { question, chunks } => {
                 let is_gone = switches.pods_are_gone && question.worker.is_some();
-                let log = if is_gone { vec![Err("its pod is gone".into())] } else { switches.log.clone() };
+                let log = match question.container {
+                    _ if is_gone => vec![Err("its pod is gone".into())],
+                    Some(container) => vec![Ok(format!("log of {container}").into_bytes())],
+                    None => switches.log.clone(),
+                };
                 tokio::spawn(async move {
                     for chunk in log {
                         if chunks.send(chunk).await.is_err() {

@@ -65,3 +65,13 @@ pub fn native(plural: &str, name: &str) -> Value {
     let metadata = json!({"name": name, "labels": {"tidewater.dev/pool": "research"}});
     json!({"apiVersion": api_version, "kind": kind, "metadata": metadata, "spec": spec})
 }
+
+/// Returns a ConfigMap or a Service for the pool `research`.
+pub fn stored(plural: &str, name: &str) -> Value {
+    let metadata = json!({"name": name, "labels": {"tidewater.dev/pool": "research"}});
+    let spec = json!({"clusterIP": "None", "selector": {"app": "train-command"}});
+    match plural {
+        "services" => json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec}),
+        _ => json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"a": "train-command"}}),
+    }
+}

@@ -157,3 +157,28 @@ async fn reservation_warning_shows_totals_only_to_viewers() {
     let warning = "pools reserve more gpu than the fleet has: lower the reservations, or add nodes";
     assert_eq!(own["status"]["warnings"], json!([warning]));
 }
+
+#[tokio::test]
+async fn config_map_of_one_pool_reaches_no_job_of_another() {
+    let site = Site::start().await;
+    site.finish_upgrade().await;
+    let token = site.user("guest", "submitter", json!({"namespaces": ["team-a"], "pools": ["research"]})).await;
+    let code = super::samples::stored("configmaps", "code");
+    assert_eq!(site.ask(&token, "POST", "/api/v1/namespaces/team-a/configmaps", &code).await.code, 201);
+    for (pool, waits) in [("research", false), ("other", true)] {
+        let mut job = super::native("jobs", pool);
+        job["metadata"]["labels"]["tidewater.dev/pool"] = json!(pool);
+        job["spec"]["template"]["spec"]["volumes"] = json!([{"name": "code", "configMap": {"name": "code"}}]);
+        assert_eq!(site.ask(&site.root, "POST", "/apis/batch/v1/namespaces/team-a/jobs", &job).await.code, 201);
+        let key = crate::api_core::key(&format!("team-a/{pool}"));
+        let misses_it = move |view: &coordinator::handle::View<'_>| {
+            let workload = view.state.workload(&key).unwrap();
+            workload.not_before == Some(workload.submitted_at.plus(engine::state::MISSING_OBJECT_MS))
+        };
+        assert_eq!(site.core.handle.read(coordinator::handle::Consistency::Stale, misses_it).await.unwrap(), waits);
+    }
+    // Its first writer must not control what another pool's user has put there.
+    let path = "/api/v1/namespaces/team-a/configmaps/code";
+    assert_eq!(site.ask(&site.root, "PATCH", path, &json!({"metadata": {"labels": null}})).await.code, 200);
+    assert_eq!(site.get(&token, path).await.code, 404);
+}

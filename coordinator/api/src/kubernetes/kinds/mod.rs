@@ -5,7 +5,7 @@ mod table;
 
 use axum::http::Method;
 use protocol::access::Role;
-use protocol::workload::SpecError;
+use protocol::workload::{CompanionKind, SpecError};
 
 use super::configuration::ConfigStore;
 use super::format::Column;
@@ -41,6 +41,10 @@ pub struct Kind {
 pub enum Store {
     /// They are made from workloads, and have namespaces.
     Workloads(Projection),
+    /// They are stored by themselves, and have namespaces.
+    Objects(CompanionKind),
+    /// None is stored, but clients learn why.
+    Secrets,
     /// They have no namespaces.
     Configuration(ConfigStore),
 }
@@ -122,7 +126,7 @@ impl Kind {
     }
 
     pub fn is_namespaced(&self) -> bool {
-        matches!(self.store, Store::Workloads(_))
+        !matches!(self.store, Store::Configuration(_))
     }
 
     /// Returns the path of a verb, with placeholders in braces.
@@ -140,11 +144,11 @@ impl Kind {
 
     pub fn needs(&self, verb: Verb) -> Needs {
         match (self.store, verb.method().is_safe()) {
-            (Store::Workloads(_), _) if verb == Verb::ListAll => Needs::Somewhere(Role::Viewer),
-            (Store::Workloads(_), true) => Needs::InNamespace(Role::Viewer),
-            (Store::Workloads(_), false) => Needs::InNamespace(Role::Submitter),
             (Store::Configuration(store), true) => store.readers,
             (Store::Configuration(store), false) => store.writers,
+            _ if verb == Verb::ListAll => Needs::Somewhere(Role::Viewer),
+            (_, true) => Needs::InNamespace(Role::Viewer),
+            (_, false) => Needs::InNamespace(Role::Submitter),
         }
     }
 

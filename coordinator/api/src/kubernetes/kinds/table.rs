@@ -8,7 +8,7 @@ use protocol::data::{DataObject, DataSpec, DataStatus};
 use protocol::kinds::{KindObject, KindSpec, RUNTIME_API, RUNTIME_KIND, RuntimeObject, WORKLOAD_KIND, built_in};
 use protocol::pool::objects::{OwnershipObject, OwnershipStatus, PoolObject, PoolStatus};
 use protocol::pool::{OwnershipSpec, PoolSpec};
-use protocol::workload::{SCHEDULED_KINDS, WorkloadSpec};
+use protocol::workload::{CompanionKind, SCHEDULED_KINDS, WorkloadSpec};
 
 use super::super::configuration::{CLUSTERS, ConfigStore};
 use super::super::format::{Cell, Column};
@@ -38,6 +38,8 @@ const OF_SCHEDULES: &[Verb] =
     &[Get, GetStatus, List, ListAll, Create, Update, UpdateStatus, Patch, PatchStatus, Delete, DeleteCollection];
 const OF_CONFIGURATION: &[Verb] =
     &[Get, GetStatus, List, Create, Update, UpdateStatus, Patch, PatchStatus, Delete, DeleteCollection];
+
+const OF_OBJECTS: &[Verb] = &[Get, List, ListAll, Create, Update, Patch, Delete, DeleteCollection];
 
 const fn column(name: &'static str, pointer: &'static str) -> Column {
     Column { name, cell: Cell::Text(pointer), is_wide: false }
@@ -105,7 +107,7 @@ pub static KINDS: LazyLock<Vec<&'static Kind>> = LazyLock::new(|| {
     OWN.iter().chain(defined).collect()
 });
 
-static OWN: [Kind; 13] = [
+static OWN: [Kind; 16] = [
     WORKLOAD,
     Kind {
         name: "ResourcePool",
@@ -223,7 +225,7 @@ static OWN: [Kind; 13] = [
         plural: "pods",
         short_names: &["po"],
         categories: &["all"],
-        description: "A Pod that was submitted, or a member of another workload's last attempt, which can only be read.",
+        description: "A Pod that was submitted, or a member of another workload, which can only be read.",
         verbs: &[Get, GetStatus, GetLog, List, ListAll, Create, Update, Patch, Delete],
         store: Store::Workloads(Projection::Pods),
         columns: &[
@@ -257,6 +259,38 @@ static OWN: [Kind; 13] = [
             "reason",
             "type",
         ],
+        ..CORE
+    },
+    Kind {
+        name: "ConfigMap",
+        plural: "configmaps",
+        short_names: &["cm"],
+        description: "Files and variables. Each attempt of a job that names it gets a copy.",
+        verbs: OF_OBJECTS,
+        store: Store::Objects(CompanionKind::ConfigMap),
+        columns: &[Column { name: "Data", cell: Cell::Keys(&["data", "binaryData"]), is_wide: false }],
+        ..CORE
+    },
+    Kind {
+        name: "Service",
+        plural: "services",
+        short_names: &["svc"],
+        categories: &["all"],
+        description: "A name for pods. It is created in the cluster of each attempt whose pods it selects.",
+        verbs: OF_OBJECTS,
+        store: Store::Objects(CompanionKind::Service),
+        columns: &[column("Type", "/spec/type"), column("Cluster-IP", "/spec/clusterIP")],
+        selectable: &["spec.type"],
+        ..CORE
+    },
+    Kind {
+        name: "Secret",
+        plural: "secrets",
+        description: "Tidewater stores no Secrets. Jobs use those of their cluster.",
+        verbs: &[Get, List, ListAll, Create, Patch],
+        store: Store::Secrets,
+        columns: &[],
+        selectable: &["type"],
         ..CORE
     },
     Kind {

@@ -72,7 +72,8 @@ pub fn of_kind(kind: &Kind, is_v2: bool) -> Value {
         "generation": {"type": "integer", "description": "The number of specifications that it has had. Set by the server."},
         "creationTimestamp": text("The time of its creation. Set by the server."),
         "deletionTimestamp": text("The time at which its deletion was requested. Set by the server."),
-        "ownerReferences": list("Its owners. Only a hub's garbage collector acts on them."),
+        "finalizers": {"type": "array", "description": "They keep the record of a deleted job, but not its GPUs.", "items": {"type": "string"}},
+        "ownerReferences": list("Its owners. A ConfigMap or Service is deleted with the job that owns it."),
         "managedFields": list("The managers of its fields, for server-side apply."),
     });
     let [spec, mut status] = (kind.schemas)();

@@ -1,13 +1,13 @@
 //! Request bodies in protobuf, which `kubectl create job` and client-go's typed clients send for the kinds that
 //! are built into Kubernetes. Responses are JSON, which these clients accept as well.
 
-mod job;
+mod object;
 
 use prost::Message;
 
 use crate::errors::ApiError;
 
-pub use job::parse_job;
+pub use object::{is_known, parse};
 
 /// The media type of such bodies.
 pub const MEDIA_TYPE: &str = "application/vnd.kubernetes.protobuf";

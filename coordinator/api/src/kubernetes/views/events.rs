@@ -7,16 +7,32 @@ use protocol::workload::ScheduledKind;
 use serde_json::{Value, json};
 
 use super::super::object::in_seconds;
+use super::super::selector::Selector;
+use super::pods;
 use crate::objects::WorkloadCopy;
 
-/// Returns the events. They are about the workload's native object if the client has asked for that kind.
-pub(super) fn objects(copy: &WorkloadCopy, wanted_kind: Option<&str>) -> Vec<Value> {
-    let (workload, status) = (&copy.workload, copy.status());
+/// Returns the object that the events are about: the workload, unless the client asks for its native object or a pod.
+fn involved_object(copy: &WorkloadCopy, selector: &Selector) -> Value {
+    let workload = &copy.workload;
+    let wanted = |field| selector.required(false, field);
+    let kind = wanted("involvedObject.kind");
+    let name = wanted("involvedObject.name").unwrap_or(workload.key.name.as_str());
+    let reference = |api_version: &str, kind: &str, name: &str, uid: Value| json!({"apiVersion": api_version, "kind": kind, "name": name, "namespace": workload.key.namespace, "uid": uid});
+    if kind.is_none_or(|kind| kind == "Pod")
+        && let Some(mut pod) = pods::objects(copy, Some(name)).pop()
+    {
+        return reference("v1", "Pod", name, pod["metadata"]["uid"].take());
+    }
     let scheduled = ScheduledKind::of(&workload.spec).map(|scheduled| (scheduled.api_version, scheduled.kind));
     let native =
         scheduled.or_else(|| workload.spec.manifest.as_ref()?.kind().map(|own| (&*own.api_version, &*own.kind)));
-    let (api_version, kind) =
-        native.filter(|(_, kind)| Some(*kind) == wanted_kind).unwrap_or((API_VERSION, "Workload"));
+    let (api_version, kind) = native.filter(|(_, own)| Some(*own) == kind).unwrap_or((API_VERSION, "Workload"));
+    reference(api_version, kind, workload.key.name.as_str(), json!(workload.uid))
+}
+
+pub(super) fn objects(copy: &WorkloadCopy, selector: &Selector) -> Vec<Value> {
+    let (workload, status) = (&copy.workload, copy.status());
+    let involved = involved_object(copy, selector);
     let (name, namespace) = (&workload.key.name, &workload.key.namespace);
     let event = |id: u64, at: &str, is_warning: bool, reason: &str, message: &str| {
         json!({
@@ -29,7 +45,7 @@ pub(super) fn objects(copy: &WorkloadCopy, wanted_kind: Option<&str>) -> Vec<Val
                 "resourceVersion": workload.version.to_string(),
                 "creationTimestamp": in_seconds(at),
             },
-            "involvedObject": {"apiVersion": api_version, "kind": kind, "name": name, "namespace": namespace, "uid": workload.uid},
+            "involvedObject": involved,
             "type": if is_warning { "Warning" } else { "Normal" },
             "reason": reason,
             "message": message,

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use engine::state::{Attempt, Workload};
 use protocol::control::GroupPlacement;
-use protocol::ids::NodeName;
+use protocol::ids::{GroupName, NodeName};
 use protocol::progress::JobVerdict;
-use protocol::workload::{IndexSet, is_fixed};
+use protocol::resources::Resources;
+use protocol::workload::{GroupNeed, IndexSet, is_fixed};
 
 use super::job;
 
@@ -14,10 +15,14 @@ use super::job;
 /// pods again after each change.
 const SHOWN_INDEXES: usize = 100;
 
+/// The most members of a queued gang that are shown.
+const SHOWN_QUEUED: usize = 1_000;
+
 pub(super) struct Member<'a> {
     /// Its index, or else its position, with Ray's head or Spark's driver first.
     pub number: u32,
-    pub group: &'a GroupPlacement,
+    pub group: &'a GroupName,
+    pub each: Resources,
     pub node: Option<&'a NodeName>,
     /// `None` if it has the state of its attempt.
     pub end: Option<End>,
@@ -42,6 +47,26 @@ pub(super) fn of<'a>(workload: &Workload, attempt: &'a Attempt) -> Vec<Member<'a
     }
 }
 
+/// Returns the members of a queued gang, after the indexes that have completed before.
+pub(super) fn queued<'a>(workload: &Workload, gang: &'a [GroupNeed]) -> Vec<Member<'a>> {
+    let member =
+        |group: &'a GroupNeed, number, end| Member { number, group: &group.name, each: group.each, node: None, end };
+    if let (Some(count), [group]) = (index_count(workload), gang) {
+        let progress = workload.job_progress().unwrap_or_default();
+        let open = IndexSet::below(count).difference(&progress.completed_indexes).difference(&progress.failed_indexes);
+        let done =
+            progress.completed_indexes.iter().rev().take(SHOWN_INDEXES).map(|index| (index, Some(End::Succeeded)));
+        let next = open.iter().take(SHOWN_QUEUED.min(group.count as usize)).map(|index| (index, None));
+        let mut members = Vec::from_iter(done.chain(next).map(|(index, end)| member(group, index, end)));
+        members.sort_by_key(|member| member.number);
+        return members;
+    }
+    let mut groups: Vec<_> = gang.iter().collect();
+    groups.sort_by_key(|group| !is_fixed(&group.name));
+    let all = groups.into_iter().flat_map(|group| (0..group.count).map(move |_| group)).take(SHOWN_QUEUED);
+    all.zip(0..).map(|(group, number)| member(group, number, None)).collect()
+}
+
 fn nodes(group: &GroupPlacement) -> impl Iterator<Item = &NodeName> {
     group.nodes.iter().flat_map(|share| (0..share.members).map(|_| &share.node))
 }
@@ -60,7 +85,8 @@ fn by_position(attempt: &Attempt) -> Vec<Member<'_>> {
             let is_returned = *kept < 0 && returned > 0;
             returned -= u32::from(is_returned);
             let end = is_returned.then_some(End::Succeeded);
-            members.push(Member { number: members.len() as u32, group, node: Some(node), end });
+            let number = members.len() as u32;
+            members.push(Member { number, group: &group.group, each: group.each, node: Some(node), end });
         }
     }
     members
@@ -71,7 +97,7 @@ fn by_index<'a>(workload: &Workload, attempt: &Attempt, group: &'a GroupPlacemen
     let member = |number: u32, end| {
         // A later index runs wherever an earlier one has made room.
         let position = if group.nodes.len() == 1 { 0 } else { number as usize };
-        Member { number, group, node: nodes.get(position).copied(), end }
+        Member { number, group: &group.group, each: group.each, node: nodes.get(position).copied(), end }
     };
     let mut members = vec![];
     let mut open = IndexSet::below(count);

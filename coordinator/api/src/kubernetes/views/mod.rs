@@ -1,12 +1,15 @@
 //! The objects that a workload appears as.
 
+mod bare_pod;
 mod defined;
 mod events;
 mod job;
 mod members;
 mod native;
+mod pod_status;
 mod pods;
 mod scheduled;
+mod templates;
 
 use engine::lifecycle::Phase;
 use protocol::api::{API_VERSION, Metadata, WorkloadStatus};
@@ -20,11 +23,13 @@ use serde_json::Value;
 use super::object::{Object, to_json};
 use super::selector::Selector;
 use crate::objects::WorkloadCopy;
+pub use bare_pod::is_bare_pod;
 pub use defined::PHASE_FIELD;
 pub use job::job_phase;
-pub use native::job_selector;
-pub use pods::{WORKLOAD_LABEL, cluster_of_pod, is_bare_pod, member_of, worker_of};
+pub use native::{job_selector, without_job_labels};
+pub use pods::{WORKLOAD_LABEL, cluster_of_pod, member_of, worker_of};
 pub use scheduled::suspend_word;
+pub use templates::main_container;
 
 /// The way in which objects are made from a workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,12 +57,10 @@ impl Projection {
     pub(super) fn objects(self, copy: &WorkloadCopy, selector: &Selector) -> Vec<Value> {
         match self {
             Self::Workload => vec![to_json(&workload_object(copy, None))],
-            Self::Pods if !is_bare_pod(&copy.workload) => pods::objects(copy),
-            Self::Native(_) | Self::Pods => {
-                Vec::from_iter(self.definition().and_then(|kind| native::object(kind, copy)))
-            }
+            Self::Pods => pods::objects(copy, selector.required(false, "metadata.name")),
+            Self::Native(kind) => Vec::from_iter(native::object(kind, copy)),
             Self::Scheduled(scheduled) => Vec::from_iter(scheduled::object(scheduled, copy)),
-            Self::Events => events::objects(copy, selector.required(false, "involvedObject.kind")),
+            Self::Events => events::objects(copy, selector),
         }
     }
 
@@ -73,11 +76,7 @@ impl Projection {
     /// Returns the name of the only workload whose objects a selector can match.
     pub(super) fn selected_workload(self, selector: &Selector) -> Option<&str> {
         let by_name = selector.required(false, "metadata.name").map(|name| self.workload_name(name));
-        by_name.or(match self {
-            Self::Pods => selector.required(true, WORKLOAD_LABEL),
-            Self::Events => selector.required(false, "involvedObject.name"),
-            Self::Workload | Self::Native(_) | Self::Scheduled(_) => None,
-        })
+        by_name.or_else(|| selector.required(true, WORKLOAD_LABEL).filter(|_| self == Self::Pods))
     }
 }
 

@@ -7,18 +7,22 @@ use protocol::kinds::{Hook, KindSpec};
 use protocol::nesting::shown;
 use protocol::progress::JobVerdict;
 use protocol::workload::{Framework, without_server};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::super::controls::show_hold;
 use super::super::object::{Object, to_json};
 use super::super::patch::remove_nulls;
-use super::{WORKLOAD_LABEL, defined, job, metadata, timestamp};
+use super::{WORKLOAD_LABEL, defined, is_bare_pod, job, metadata, pods, timestamp};
 use crate::objects::WorkloadCopy;
+
+/// The labels of a Job's template and pods with its UID.
+pub(super) const CONTROLLER_LABELS: [&str; 2] = ["controller-uid", "batch.kubernetes.io/controller-uid"];
 
 pub(super) fn object(kind: &'static KindSpec, copy: &WorkloadCopy) -> Option<Value> {
     // A task has its parent's manifest, but only the parent is that object. A schedule has that of its runs.
     let workload = Some(&copy.workload).filter(|workload| workload.task.is_none() && workload.runs.is_none())?;
-    let manifest = workload.spec.manifest.as_ref()?;
+    // The application of `spark-submit` is shown as the Pod that it has sent.
+    let manifest = workload.spec.manifest.as_ref().filter(|_| kind.is_pod() || !is_bare_pod(workload))?;
     let own = manifest.kind().filter(|own| own.kind == kind.kind && own.api_version == kind.api_version)?;
     let message = copy.status().message;
     let framework = own.hook.and_then(Hook::framework);
@@ -36,6 +40,12 @@ pub(super) fn object(kind: &'static KindSpec, copy: &WorkloadCopy) -> Option<Val
     }
     if let (Some(Framework::Batch), Value::Object(spec)) = (framework, &mut object["spec"]) {
         spec.entry("selector").or_insert_with(|| job_selector(workload.key.name.as_str()));
+        let names = kind.name_labels.iter().map(|label| (label.clone(), json!(workload.key.name)));
+        let labels =
+            Map::from_iter(names.chain(CONTROLLER_LABELS.map(|label| (label.to_owned(), json!(workload.uid)))));
+        if let Some(template) = spec.get_mut("template") {
+            json_patch::merge(template, &json!({"metadata": {"labels": labels}}));
+        }
     }
     own.add_defaults(&mut object);
     Some(show_hold(object, own, workload))
@@ -44,6 +54,21 @@ pub(super) fn object(kind: &'static KindSpec, copy: &WorkloadCopy) -> Option<Val
 /// Returns the selector by which `kubectl logs job/NAME` finds a Job's pods.
 pub fn job_selector(name: &str) -> Value {
     json!({"matchLabels": {WORKLOAD_LABEL: name}})
+}
+
+/// Removes the labels that a Job's template is shown with from its specification.
+pub fn without_job_labels(spec: &mut Value) {
+    let Some(Value::Object(template)) = spec.get_mut("template") else { return };
+    let Some(Value::Object(metadata)) = template.get_mut("metadata") else { return };
+    let Some(Value::Object(labels)) = metadata.get_mut("labels") else { return };
+    let names = &Framework::Batch.kind().name_labels;
+    labels.retain(|label, _| !CONTROLLER_LABELS.contains(&label.as_str()) && !names.contains(label));
+    if labels.is_empty() {
+        metadata.remove("labels");
+    }
+    if metadata.is_empty() {
+        template.remove("metadata");
+    }
 }
 
 /// Returns true if it waits for another attempt after a failure.
@@ -61,14 +86,19 @@ fn ray_status(workload: &Workload, message: &str) -> Value {
         Phase::Draining => (Some("RUNNING"), "Suspending"),
         Phase::Succeeded => (Some("SUCCEEDED"), "Complete"),
         Phase::Failed => (Some("FAILED"), "Failed"),
-        Phase::Cancelled => (Some("STOPPED"), "Complete"),
+        // KubeRay has `Complete` for this, which pipelines take for a success.
+        Phase::Cancelled => (Some("STOPPED"), "Failed"),
     };
     let is_late = workload.exceeded_limit().is_some() || workload.job_verdict() == Some(JobVerdict::DeadlineExceeded);
     let has_failed = workload.phase == Phase::Failed;
+    let reason = match workload.phase {
+        Phase::Cancelled => Some("Cancelled"),
+        _ => has_failed.then_some(if is_late { "DeadlineExceeded" } else { "AppFailed" }),
+    };
     json!({
         "jobStatus": job,
         "jobDeploymentStatus": deployment,
-        "reason": has_failed.then_some(if is_late { "DeadlineExceeded" } else { "AppFailed" }),
+        "reason": reason,
         "message": message,
         "startTime": workload.active_since().map(timestamp),
         "endTime": workload.ended_at.map(timestamp),
@@ -91,7 +121,7 @@ fn spark_status(workload: &Workload, message: &str) -> Value {
     let last = workload.attempts.last();
     json!({
         "applicationState": {"state": state, "errorMessage": (state == "FAILED").then_some(message)},
-        "driverInfo": {"podName": last.map(|_| format!("{}-0", workload.key.name))},
+        "driverInfo": {"podName": (last.is_some() || workload.is_in_queue()).then(|| pods::driver_name(workload))},
         "executionAttempts": last.map(|attempt| attempt.number),
         "submissionAttempts": last.map(|attempt| attempt.number),
         "lastSubmissionAttemptTime": last.map(|attempt| timestamp(attempt.bound_at)),

@@ -1,4 +1,4 @@
-//! Converts a Job or CronJob from protobuf to the JSON that its client would have sent.
+//! Converts an object from protobuf to the JSON that its client would have sent.
 //!
 //! Each line of `fields.txt` has a message and its fields, as `NUMBER:NAME:TYPE`. A field without a name is
 //! inlined. The type's prefix is `[]` for a list, `{}` for a map, and `*` if its zero value differs from its
@@ -7,11 +7,13 @@
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use manifest::Budget;
 use prost::encoding::{WireType, decode_key, decode_varint};
 use protocol::ids::UnixMs;
 use serde_json::{Map, Value};
 
+use super::super::kinds::Kind;
 use super::super::object::in_seconds;
 use super::{Envelope, malformed};
 use crate::errors::ApiError;
@@ -40,15 +42,20 @@ enum Wire<'a> {
     Bytes(&'a [u8]),
 }
 
+/// Returns true if objects of a kind can be parsed.
+pub fn is_known(kind: &Kind) -> bool {
+    kind.is_built_in() && FIELDS.contains_key(&(kind.name, 1))
+}
+
 /// Parses a body that has an object of this kind.
-pub fn parse_job(kind: &str, body: &[u8]) -> Result<Value, ApiError> {
+pub fn parse(kind: &str, body: &[u8]) -> Result<Value, ApiError> {
     let Envelope { type_meta, raw } =
         Envelope::of(body).ok_or_else(|| malformed("the body does not begin with \"k8s\""))??;
-    let mut job = message(kind, &raw).map_err(malformed)?;
-    job.extend([("apiVersion".into(), type_meta.api_version.into()), ("kind".into(), type_meta.kind.into())]);
-    let job = job.into();
-    Budget::OBJECT.check_value(&job)?;
-    Ok(job)
+    let mut object = message(kind, &raw).map_err(malformed)?;
+    object.extend([("apiVersion".into(), type_meta.api_version.into()), ("kind".into(), type_meta.kind.into())]);
+    let object = object.into();
+    Budget::OBJECT.check_value(&object)?;
+    Ok(object)
 }
 
 /// Splits a message into its numbered fields.
@@ -117,6 +124,7 @@ fn text(wire: Wire<'_>) -> Result<&str, String> {
 fn value(of: &str, wire: Wire<'_>) -> Result<Value, String> {
     match (of, wire) {
         ("string", _) => text(wire).map(Value::from),
+        ("bytes", Wire::Bytes(bytes)) => Ok(BASE64_STANDARD.encode(bytes).into()),
         ("int", Wire::Number(number)) => Ok(number.cast_signed().into()),
         ("bool", Wire::Number(number)) => Ok((number != 0).into()),
         ("int" | "bool", Wire::Bytes(_)) | (_, Wire::Number(_)) => Err(format!("this is no {of}")),

@@ -1,0 +1,93 @@
+//! The pod templates from which members get their containers.
+
+use protocol::ids::GroupName;
+use protocol::nesting::shown;
+use protocol::resources::Resources;
+use protocol::workload::{Framework, MAIN_CONTAINER, WorkloadSpec, is_fixed, spark_container};
+use serde_json::{Value, json};
+
+/// The fields of a container that a member's pod shows. A gang repeats them thousands of times.
+const SHOWN_FIELDS: [&str; 6] = ["name", "image", "imagePullPolicy", "ports", "resources", "restartPolicy"];
+
+/// The templates of one workload.
+pub(super) struct Templates<'a> {
+    spec: &'a WorkloadSpec,
+    source: Value,
+    pointers: Vec<(GroupName, String)>,
+}
+
+impl<'a> Templates<'a> {
+    pub fn of(spec: &'a WorkloadSpec) -> Self {
+        let source = spec.pod_source().map(shown).unwrap_or_default();
+        let mut pointers = vec![];
+        if let Some((manifest, kind)) = spec.manifest.as_ref().and_then(|manifest| Some((manifest, manifest.kind()?))) {
+            let groups = kind.of_pods().groups_of(&source).unwrap_or_default();
+            pointers
+                .extend(groups.iter().map(|found| (manifest.group_name(&found.name).clone(), found.template.clone())));
+        }
+        Self { spec, source, pointers }
+    }
+
+    /// Returns the `spec` of a group's pods. The first container is the member's own.
+    pub fn pod_spec(&self, group: &GroupName, each: Resources) -> Value {
+        let pointer = self.pointers.iter().find(|(name, _)| name == group).map(|(_, pointer)| pointer);
+        let overlay = self.spec.pod_template.as_ref().map(|template| template.object());
+        let template = pointer.and_then(|pointer| self.source.pointer(pointer)).or(overlay.as_ref());
+        let [mut containers, first] = ["containers", "initContainers"].map(|list| {
+            let all = template.and_then(|template| template["spec"][list].as_array());
+            Vec::from_iter(all.into_iter().flatten().map(summary))
+        });
+        let (name, image) = self.default_container(group);
+        let own = match self.spec.manifest {
+            Some(_) if containers.is_empty() => None,
+            Some(_) => Some(main_container(&containers, name.strip_prefix("spark-kubernetes-"))),
+            None => containers.iter().position(|container| container["name"] == MAIN_CONTAINER),
+        };
+        let mut main = own.map_or_else(|| json!({}), |index| containers.remove(index));
+        let requests = json!({
+            "cpu": format!("{}m", each.cpu_milli),
+            "memory": format!("{}Mi", each.memory_mib),
+            "nvidia.com/gpu": (each.gpu_milli > 0).then(|| format!("{}m", each.gpu_milli)),
+        });
+        if containers.is_empty() || main["resources"].is_null() {
+            json_patch::merge(&mut main, &json!({"resources": {"requests": requests}}));
+        }
+        for (field, default) in [("name", name), ("image", image)] {
+            if main[field].is_null() {
+                main[field] = json!(default);
+            }
+        }
+        containers.insert(0, main);
+        let first = Some(first).filter(|first| !first.is_empty());
+        json!({"restartPolicy": "Never", "containers": containers, "initContainers": first})
+    }
+
+    /// Returns the name and image of a member's container if no template has them.
+    fn default_container(&self, group: &GroupName) -> (&'static str, &str) {
+        let spec = self.spec;
+        if spec.manifest.is_some() && spec.framework() == Ok(Framework::Spark) {
+            let (role, name) = match is_fixed(group) {
+                true => ("driver", "spark-kubernetes-driver"),
+                false => ("executor", "spark-kubernetes-executor"),
+            };
+            let application = &self.source["spec"];
+            return (name, application[role]["image"].as_str().or(application["image"].as_str()).unwrap_or_default());
+        }
+        let images = [
+            spec.ray.as_ref().map(|ray| &ray.image),
+            spec.spark.as_ref().map(|spark| &spark.image),
+            spec.batch.as_ref().map(|batch| &batch.image),
+        ];
+        (MAIN_CONTAINER, images.into_iter().flatten().flatten().next().map_or("", String::as_str))
+    }
+}
+
+fn summary(container: &Value) -> Value {
+    let fields = SHOWN_FIELDS.iter().filter_map(|name| Some(((*name).to_owned(), container.get(name)?.clone())));
+    Value::Object(fields.collect())
+}
+
+/// Returns the index of the container whose log and exit code are the member's.
+pub fn main_container(containers: &[Value], spark_role: Option<&str>) -> usize {
+    spark_role.map_or(0, |role| spark_container(role, containers.iter().map(|container| container["name"].as_str())))
+}

@@ -9,13 +9,15 @@ use crate::ids::{AttemptId, Namespace};
 /// Begins a `spec.code` that has been uploaded.
 pub const DIGEST_PREFIX: &str = "sha256:";
 
-/// The two kinds of stored contents.
+/// The kinds of stored contents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Record)]
 pub enum ContentKind {
     /// The list of an archive's chunks.
     Index,
     /// A part of an archive.
     Chunk,
+    /// A name for an archive. It is stored under the digest of the name.
+    Alias,
 }
 
 /// A request to a coordinator replica. Agents may send only `Fetch`.
@@ -50,6 +52,15 @@ pub enum CodeRequest {
         attempt: AttemptId,
         /// The position of a chunk, or `None` for the index.
         chunk: Option<u32>,
+    },
+    /// Store an alias, unless this replica has a newer one. The answer is `Stored`.
+    Alias {
+        /// The namespace that it belongs to.
+        namespace: Namespace,
+        /// The name.
+        name: String,
+        /// Its text, with a version and the digest of an index.
+        alias: Vec<u8>,
     },
 }
 

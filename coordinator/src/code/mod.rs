@@ -3,6 +3,7 @@
 //! Without a bucket, each replica has a store on its disk. A chunk counts as stored once a majority has it, any replica
 //! can provide it by asking the others, and `upkeep` copies the code of unfinished workloads to all of them.
 
+mod aliases;
 mod peers;
 mod s3;
 mod store;
@@ -24,6 +25,7 @@ use protocol::quic::CodeLink;
 use protocol::resources::Span;
 
 use crate::handle::{Handle, ReadError};
+use aliases::Alias;
 use peers::Peers;
 pub use s3::{BadBucket, Bucket};
 use store::Store;
@@ -52,6 +54,35 @@ impl Default for CodeSettings {
     }
 }
 
+/// A limit on stored code.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CodeLimit {
+    /// That of one namespace.
+    Namespace,
+    /// That of all namespaces.
+    Store,
+    /// The free space of a replica's disk.
+    Disk,
+}
+
+impl CodeLimit {
+    fn place(self) -> &'static str {
+        match self {
+            Self::Namespace => "its namespace",
+            Self::Store => "the store",
+            Self::Disk => "a coordinator's disk",
+        }
+    }
+
+    fn remedy(self) -> &'static str {
+        match self {
+            Self::Namespace => "raise --max-code-of-namespace",
+            Self::Store => "raise --max-code",
+            Self::Disk => "enlarge it",
+        }
+    }
+}
+
 /// The reason why code can't be stored or read.
 #[derive(Debug, thiserror::Error)]
 pub enum CodeError {
@@ -60,8 +91,8 @@ pub enum CodeError {
     Index(#[from] BadIndex),
     /// A limit is reached.
     #[error(
-        "the code needs {} MiB more, and {what} has {} MiB left: delete workloads that wait with old code, upload less, or have \
-         an administrator {remedy}", .needed.div_ceil(1 << 20), .left >> 20
+        "the code needs {} MiB more, and {} has {} MiB left: delete workloads that wait with old code, upload less, or have \
+         an administrator {}", .needed.div_ceil(1 << 20), .limit.place(), .left >> 20, .limit.remedy()
     )]
     Full {
         /// The bytes that are not stored yet.
@@ -69,9 +100,7 @@ pub enum CodeError {
         /// The bytes that are left.
         left: u64,
         /// The place that is full.
-        what: &'static str,
-        /// The way to get more.
-        remedy: &'static str,
+        limit: CodeLimit,
     },
     /// No replica has the content.
     #[error("it is not stored, or has expired")]
@@ -170,8 +199,8 @@ impl CodeStore {
 
     async fn register_here(&self, namespace: &Namespace, index: &Index) -> Result<Vec<u32>, CodeError> {
         match self.0.store.register(namespace, index).await {
-            Err(CodeError::Full { what, .. }) => {
-                self.make_room((what == store::OWN_LIMIT).then_some(namespace)).await?;
+            Err(CodeError::Full { limit, .. }) => {
+                self.make_room((limit == CodeLimit::Namespace).then_some(namespace)).await?;
                 self.0.store.register(namespace, index).await
             }
             registered => registered,
@@ -181,10 +210,15 @@ impl CodeStore {
     /// Stores a chunk, and returns once it would survive the loss of a replica.
     pub async fn put(&self, namespace: &Namespace, chunk: Bytes) -> Result<(), CodeError> {
         self.0.store.put(namespace, ContentKind::Chunk, chunk.clone()).await?;
+        self.copy(CodeRequest::Put { namespace: namespace.clone(), chunk: chunk.into() }).await
+    }
+
+    /// Has the other replicas store what this one has, and returns once there are enough copies.
+    async fn copy(&self, request: CodeRequest) -> Result<(), CodeError> {
         if self.copies() == 1 {
             return Ok(());
         }
-        let mut answers = self.0.peers.ask_all(CodeRequest::Put { namespace: namespace.clone(), chunk: chunk.into() });
+        let mut answers = self.0.peers.ask_all(request);
         let mut stores = 1;
         let mut failure = String::new();
         while stores < self.copies() {
@@ -233,6 +267,12 @@ impl CodeStore {
             CodeRequest::Get { namespace, kind, digest } => {
                 let location = Location { namespace, kind, digest: digest.parse().map_err(|_| CodeError::Gone)? };
                 Ok(CodeAnswer::Content(self.0.store.get(&location).await?.into()))
+            }
+            CodeRequest::Alias { namespace, name, alias } => {
+                let Some(alias) = Alias::parse(&alias) else {
+                    return Ok(CodeAnswer::Failed("the alias has an unknown format".into()));
+                };
+                self.0.store.put_alias(&Location::alias(&namespace, &name), alias).await.map(|()| CodeAnswer::Stored)
             }
             CodeRequest::Fetch { .. } => Ok(CodeAnswer::Failed("only agents run attempts".into())),
         }

@@ -14,10 +14,8 @@ use protocol::code::ContentKind;
 use protocol::ids::Namespace;
 use tokio::sync::RwLock;
 
-use super::{CodeError, CodeSettings};
+use super::{Alias, CodeError, CodeLimit, CodeSettings};
 
-/// The place that is full if a namespace has reached its own limit.
-pub(super) const OWN_LIMIT: &str = "its namespace";
 /// The store's folder in a replica's data directory.
 pub const FOLDER: &str = "code";
 /// The space that code leaves free on the disk, for Raft's log and snapshots.
@@ -30,7 +28,7 @@ const PARALLEL_REQUESTS: usize = 32;
 /// The most contents that are deleted while uploads wait.
 const DELETES_AT_ONCE: usize = 1000;
 
-/// The name of a content: `NAMESPACE/index/HEX` or `NAMESPACE/chunks/HEX`.
+/// The name of a content: `NAMESPACE/index/HEX`, `NAMESPACE/chunks/HEX` or `NAMESPACE/aliases/HEX`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Location {
     /// The namespace that it belongs to.
@@ -54,7 +52,11 @@ impl Location {
 
     /// Returns its path in the store.
     pub fn path(&self) -> String {
-        let folder = if self.kind == ContentKind::Index { "index" } else { "chunks" };
+        let folder = match self.kind {
+            ContentKind::Index => "index",
+            ContentKind::Chunk => "chunks",
+            ContentKind::Alias => "aliases",
+        };
         format!("{}/{folder}/{}", self.namespace, self.digest.hex())
     }
 
@@ -63,6 +65,7 @@ impl Location {
         let (namespace, kind, hex) = match path.split('/').collect::<Vec<_>>()[..] {
             [namespace, "index", hex] => (namespace, ContentKind::Index, hex),
             [namespace, "chunks", hex] => (namespace, ContentKind::Chunk, hex),
+            [namespace, "aliases", hex] => (namespace, ContentKind::Alias, hex),
             _ => return None,
         };
         Some(Self { namespace: Namespace::new(namespace).ok()?, kind, digest: Digest::from_hex(hex).ok()? })
@@ -78,6 +81,8 @@ pub(super) struct Store {
     used: Mutex<BTreeMap<Namespace, u64>>,
     /// Keeps a sweep from deleting a chunk that a new index was just found to have.
     sweeping: RwLock<()>,
+    /// Keeps an older alias from replacing a newer one that arrives at the same time.
+    aliasing: tokio::sync::Mutex<()>,
 }
 
 impl Store {
@@ -93,7 +98,14 @@ impl Store {
                 Arc::new(LocalFileSystem::new_with_prefix(folder)?.with_fsync(true))
             }
         };
-        Ok(Self { objects, folder, settings, used: Mutex::default(), sweeping: RwLock::default() })
+        Ok(Self {
+            objects,
+            folder,
+            settings,
+            used: Mutex::default(),
+            sweeping: RwLock::default(),
+            aliasing: Default::default(),
+        })
     }
 
     pub(super) fn is_shared(&self) -> bool {
@@ -118,7 +130,11 @@ impl Store {
             Err(object_store::Error::NotFound { .. }) => return Err(CodeError::Gone),
             found => found?.bytes().await?,
         };
-        if Digest::of(&content) != location.digest {
+        let is_intact = match location.kind {
+            ContentKind::Alias => Alias::parse(&content).is_some(),
+            ContentKind::Index | ContentKind::Chunk => Digest::of(&content) == location.digest,
+        };
+        if !is_intact {
             tracing::error!(%path, "a damaged part of uploaded code is deleted");
             self.objects.delete(&path).await?;
             return Err(CodeError::Gone);
@@ -135,13 +151,34 @@ impl Store {
                 return Ok(());
             }
             Some(_) => {}
-            None => {
-                let size = BLOCK.max(content.len() as u64);
-                self.check_room(namespace, size)?;
-                *self.lock_used().entry(namespace.clone()).or_default() += size;
-            }
+            None => self.take_room(namespace, BLOCK.max(content.len() as u64))?,
         }
         self.objects.put(&location.path().into(), content.into()).await?;
+        Ok(())
+    }
+
+    /// Stores an alias or postpones its expiry, unless a newer one is stored.
+    pub(super) async fn put_alias(&self, location: &Location, alias: Alias) -> Result<(), CodeError> {
+        let _no_sweep = self.sweeping.read().await;
+        let _alone = self.aliasing.lock().await;
+        match self.get(location).await.map(|stored| Alias::parse(&stored)) {
+            Ok(stored) if stored > Some(alias) => return Ok(()),
+            Ok(stored) if stored == Some(alias) => {
+                if self.head(location.clone()).await?.is_some_and(|stored| age(&stored) < FRESH) {
+                    return Ok(());
+                }
+            }
+            Ok(_) => {}
+            Err(CodeError::Gone) => self.take_room(&location.namespace, BLOCK)?,
+            Err(error) => return Err(error),
+        }
+        self.objects.put(&location.path().into(), alias.to_bytes().into()).await?;
+        Ok(())
+    }
+
+    fn take_room(&self, namespace: &Namespace, size: u64) -> Result<(), CodeError> {
+        self.check_room(namespace, size)?;
+        *self.lock_used().entry(namespace.clone()).or_default() += size;
         Ok(())
     }
 
@@ -166,17 +203,17 @@ impl Store {
         let used = self.lock_used();
         let own = used.get(namespace).copied().unwrap_or(0);
         let limits = [
-            (self.settings.max_bytes_of_namespace.saturating_sub(own), OWN_LIMIT, "raise --max-code-of-namespace"),
-            (self.settings.max_bytes.saturating_sub(used.values().sum()), "the store", "raise --max-code"),
-            (free.saturating_sub(RESERVE), "a coordinator's disk", "enlarge it"),
+            (self.settings.max_bytes_of_namespace.saturating_sub(own), CodeLimit::Namespace),
+            (self.settings.max_bytes.saturating_sub(used.values().sum()), CodeLimit::Store),
+            (free.saturating_sub(RESERVE), CodeLimit::Disk),
         ];
-        match limits.into_iter().find(|(left, ..)| needed > *left) {
-            Some((left, what, remedy)) => Err(CodeError::Full { needed, left, what, remedy }),
+        match limits.into_iter().find(|(left, _)| needed > *left) {
+            Some((left, limit)) => Err(CodeError::Full { needed, left, limit }),
             None => Ok(()),
         }
     }
 
-    /// Deletes the indexes that are neither in use nor younger than `expiry`, and the chunks that no other lists.
+    /// Deletes the indexes and aliases that are neither in use nor younger than `expiry`, and the chunks that no other lists.
     pub(super) async fn sweep(
         &self,
         in_use: &BTreeSet<Location>,
@@ -222,12 +259,15 @@ impl Store {
         }
         *self.lock_used() = used;
         let is_kept = |(location, stored): &(&Location, &ObjectMeta)| {
-            location.kind == ContentKind::Index
+            location.kind != ContentKind::Chunk
                 && (in_use.contains(*location) || age(stored) < expiry(&location.namespace))
         };
         let kept = Vec::from_iter(all.iter().filter(is_kept).map(|(location, _)| location.clone()));
         for location in kept {
             all.remove(&location);
+            if location.kind == ContentKind::Alias {
+                continue;
+            }
             if !indexes.contains_key(&location) {
                 indexes.insert(location.clone(), Index::parse(&self.get(&location).await?)?);
             }

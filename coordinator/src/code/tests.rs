@@ -81,3 +81,18 @@ async fn damaged_chunk_is_uploaded_again() {
     upload(&store, "a", &[b"one"]).await.unwrap();
     assert_eq!(store.get(&chunk).await.unwrap(), "one");
 }
+
+#[tokio::test]
+async fn alias_keeps_its_newest_version_until_it_expires() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = Store::open(CodeSettings::default(), folder.path()).unwrap();
+    let location = Location::alias(&namespace("a"), "tool.whl");
+    let alias = |version: u64| Alias { version, index: Digest::of(&version.to_be_bytes()) };
+    for version in [9, 10, 8] {
+        store.put_alias(&location, alias(version)).await.unwrap();
+    }
+    store.sweep(&[].into(), |_| DAY).await.unwrap();
+    assert_eq!(Alias::parse(&store.get(&location).await.unwrap()), Some(alias(10)));
+    store.sweep(&[].into(), |_| Duration::ZERO).await.unwrap();
+    assert!(matches!(store.get(&location).await, Err(CodeError::Gone)));
+}

@@ -5,9 +5,11 @@
 //! sent once. The crate has few dependencies, because it is part of the static program that runs in pods.
 
 mod index;
+mod single;
 mod unpack;
 
 pub use index::{BadDigest, BadIndex, Chunk, ChunkReader, Digest, Index};
+pub use single::around_file;
 pub use unpack::{Access, unpack_code, unpack_copy};
 
 /// The largest archive, in bytes.

@@ -10,6 +10,7 @@ pub mod kubernetes;
 pub mod members;
 pub mod page;
 pub mod process;
+mod ray_job;
 mod span;
 mod task;
 pub mod tokens;

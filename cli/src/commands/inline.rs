@@ -239,7 +239,7 @@ impl Inline {
             }
             FrameworkArg::Ray => {
                 let (entrypoint, workers) = (shell(&self.command), vec![members("workers")]);
-                spec.ray = Some(Box::new(RaySpec { entrypoint, image: self.image, head, workers }));
+                spec.ray = Some(Box::new(RaySpec { entrypoint, image: self.image, head, workers, job: None }));
             }
             FrameworkArg::Spark => {
                 let executors = members("executors");

@@ -47,6 +47,7 @@ impl WorkloadSpec {
         self.check_tokens(&mut bad);
         self.check_volumes(&mut bad);
         self.check_pod_template(&mut bad);
+        self.check_ray_job(&mut bad);
         let (at, groups): (&str, Vec<&GroupSpec>) = match (&self.ray, &self.spark, &self.batch) {
             (Some(ray), ..) => {
                 if ray.entrypoint.trim().is_empty() {

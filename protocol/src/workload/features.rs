@@ -26,6 +26,8 @@ pub enum Feature {
     RunPolicy,
     /// `spec.code`.
     Code,
+    /// `spec.ray.job`.
+    RayJob,
 }
 
 impl Feature {
@@ -33,7 +35,7 @@ impl Feature {
     pub fn supported_by(self) -> &'static str {
         match self {
             Feature::Code => "a cluster with an agent of 0.3.0 or later, which in Kubernetes needs --guard-image",
-            Feature::Launcher | Feature::Arrays => "a cluster with an agent of 0.3.0 or later",
+            Feature::Launcher | Feature::Arrays | Feature::RayJob => "a cluster with an agent of 0.3.0 or later",
             Feature::Volumes | Feature::PodTemplate | Feature::ResourceClaims | Feature::RunPolicy => {
                 "a Kubernetes cluster with an agent of 0.3.0 or later"
             }
@@ -51,6 +53,7 @@ impl fmt::Display for Feature {
             Feature::ResourceClaims => "resourceClaims",
             Feature::Arrays => "spec.array",
             Feature::Code => "spec.code",
+            Feature::RayJob => "spec.ray.job",
             Feature::RunPolicy => "the retries or fixed names of a manifest",
         })
     }
@@ -79,6 +82,9 @@ pub struct Features {
     /// [`Feature::Code`].
     #[n(6, default, level = 7)]
     pub code: bool,
+    /// [`Feature::RayJob`].
+    #[n(7, default, level = 7)]
+    pub ray_job: bool,
 }
 
 impl Features {
@@ -91,6 +97,7 @@ impl Features {
         arrays: true,
         run_policy: false,
         code: true,
+        ray_job: true,
     };
     /// What a Kubernetes cluster supports.
     pub const OF_KUBERNETES: Self = Self {
@@ -101,6 +108,7 @@ impl Features {
         arrays: true,
         run_policy: true,
         code: true,
+        ray_job: true,
     };
 
     /// Returns the first of these features that is not supported.
@@ -112,6 +120,7 @@ impl Features {
             (Feature::Launcher, self.launcher && !supported.launcher),
             (Feature::Arrays, self.arrays && !supported.arrays),
             (Feature::Code, self.code && !supported.code),
+            (Feature::RayJob, self.ray_job && !supported.ray_job),
             (Feature::RunPolicy, self.run_policy && !supported.run_policy),
         ]
         .into_iter()
@@ -132,6 +141,7 @@ impl WorkloadSpec {
             arrays: self.array.is_some() || self.is_of_task,
             run_policy: self.run_policy().is_some_and(|policy| policy.needs_support),
             code: self.code.is_some(),
+            ray_job: self.ray_job().is_some(),
         }
     }
 }

@@ -16,6 +16,7 @@ mod models;
 mod native;
 mod object_name;
 mod placement;
+mod ray_job;
 mod ray_version;
 mod schedule;
 mod secrets;
@@ -54,8 +55,10 @@ pub use native::{
     priority_class_uses, spark_container, train_job, unchecked_workload_of, unknown_kind, visit_claim_templates,
     visit_config_maps, without_server, workload_in, workload_of,
 };
+pub use native::{Reference, References, SPARK_CONF_VOLUME, SPARK_SUBMIT_ANNOTATION};
 pub use object_name::{BadObjectName, check_name_of_kind, check_object_name};
 pub use placement::{PlacementSpec, RegionSpec, Spread, Wanted, ZoneSpec};
+pub use ray_job::{MAX_RAY_ID, MAX_RAY_PACKAGES, RayJobSpec, is_ray_package};
 pub use ray_version::RAY_WITH_TOKENS;
 pub use schedule::{
     Concurrency, MAX_KEPT_RUNS, MAX_LIVE_RUNS, MAX_SCHEDULE_NAME, MIN_PERIOD, SCHEDULE_LABEL, SCHEDULED_KINDS,
@@ -270,6 +273,10 @@ pub struct RaySpec {
     /// Ray's workers.
     #[serde(default)]
     pub workers: Vec<GroupSpec>,
+    /// The job's runtime environment, metadata and resources in Ray.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[n(4, default, critical, level = 7)]
+    pub job: Option<Box<RayJobSpec>>,
 }
 
 /// A Spark application: one driver and its executors.

@@ -59,6 +59,7 @@ pub fn specs() -> Vec<(&'static str, WorkloadSpec)> {
             image: Some("train:1".into()),
             head: head(),
             workers: vec![group()],
+            job: None,
         })),
         placement: PlacementSpec {
             clusters: Default::default(),
@@ -113,6 +114,7 @@ pub fn specs() -> Vec<(&'static str, WorkloadSpec)> {
             image: None,
             head: head(),
             workers: vec![GroupSpec { count: None, min: Some(2), max: Some(8), ..group() }],
+            job: None,
         })),
         ..WorkloadSpec::default()
     };
@@ -323,7 +325,9 @@ pub fn coordinator_messages() -> Vec<(&'static str, CoordinatorMessage)> {
 }
 
 pub fn openings() -> Vec<(&'static str, Opening)> {
-    let log = |follow, worker| Opening::Log(LogRequest { attempt: attempt(), follow, worker, timestamps: false });
+    let log = |follow, worker| {
+        Opening::Log(LogRequest { attempt: attempt(), follow, worker, timestamps: false, container: None })
+    };
     vec![
         ("log that is followed", log(true, None)),
         ("log of a worker", log(false, Some(3))),

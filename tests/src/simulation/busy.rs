@@ -66,7 +66,7 @@ pub(super) fn batch(group: GroupSpec) -> WorkloadSpec {
 fn elastic(group: GroupSpec) -> WorkloadSpec {
     let workers = vec![GroupSpec { count: None, min: group.count, max: Some(4), ..group }];
     let head = HeadSpec { cpu: Cpu(100), memory: Memory(64) };
-    let ray = RaySpec { entrypoint: "train".into(), image: None, head, workers };
+    let ray = RaySpec { entrypoint: "train".into(), image: None, head, workers, job: None };
     WorkloadSpec { ray: Some(Box::new(ray)), ..WorkloadSpec::default() }
 }
 

@@ -198,7 +198,7 @@ fn spec(random: &mut Random, hazards: Hazards) -> WorkloadSpec {
             (group.count, group.min, group.max) = (None, Some(least), Some(least + random.between(1, 4) as u32));
         }
         let head = HeadSpec { cpu: Cpu(100), memory: Memory(64) };
-        ray = Some(Box::new(RaySpec { entrypoint: "train".into(), image: None, head, workers: groups }));
+        ray = Some(Box::new(RaySpec { entrypoint: "train".into(), image: None, head, workers: groups, job: None }));
     } else {
         batch = Some(BatchSpec { command: vec!["train".into()], image: None, groups, launcher: None });
     }

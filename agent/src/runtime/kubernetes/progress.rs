@@ -214,10 +214,18 @@ fn ray_ended(manifests: &Manifests, objects: &AttemptObjects) -> Option<AttemptS
     let message = format!("the Ray job failed ({}): {said}", if reason.is_empty() { job } else { reason.clone() });
     Some(match reason.as_str() {
         "AppFailed" | "ValidationFailed" | "" => {
-            AttemptState::Failed { class: FailureClass::User, message, exit_code: None }
+            AttemptState::Failed { class: FailureClass::User, message, exit_code: ray_exit_code(&said) }
         }
         _ => failure::infrastructure(message),
     })
+}
+
+/// Reads the exit code of a Ray job's driver from Ray's message, because KubeRay has no field for it.
+fn ray_exit_code(message: &str) -> Option<i32> {
+    let rest = message.strip_prefix("Job entrypoint command failed with exit code ")?;
+    let code: i16 = rest.split([',', '.']).next()?.parse().ok()?;
+    // Python negates the number of a signal, while shells add 128.
+    Some(if code < 0 { 128 - i32::from(code) } else { code.into() })
 }
 
 /// Returns the failure of a job that Ray does not accept, such as one with an invalid runtime environment.

@@ -44,6 +44,7 @@ use tokio::sync::{mpsc, watch};
 
 pub use logs::{LogError, LogFile, LogStream};
 pub use python::{Progress, ProvisionError};
+pub use ray::install as install_ray;
 use tracing::Instrument;
 pub use users::JobUsers;
 

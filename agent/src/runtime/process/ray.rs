@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use protocol::control::LaunchOrder;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Map, Value, json};
 
 use super::environment::BaseEnvironment;
 use super::page::PageAddress;
@@ -22,9 +22,8 @@ use super::{durable, private_dir};
 use crate::cluster::MemberAssignment;
 use crate::guard::plan::{Plan, Process, Ready, Resize, Role};
 use crate::guard::record::GuardRecord;
-use crate::runtime::DASHBOARD_TIME;
 use crate::runtime::members::Member;
-use crate::runtime::task;
+use crate::runtime::{DASHBOARD_TIME, ray_job, task};
 
 /// The only address that Ray listens on.
 const ADDRESS: &str = "127.0.0.1";
@@ -36,7 +35,7 @@ const OBJECT_STORE: u64 = 100_000_000;
 const END_GRACE_MS: u64 = 3_000;
 
 /// Installs Ray and returns the Python program of its environment.
-pub(super) async fn install(cache: &Path, progress: Progress) -> Result<PathBuf, String> {
+pub async fn install(cache: &Path, progress: Progress) -> Result<PathBuf, String> {
     PythonEnv::ray().ready(cache, progress).await.map_err(|e| e.to_string())
 }
 
@@ -56,6 +55,9 @@ struct Cluster {
     scratch: PathBuf,
     /// The environment of every node, with the cluster's secret.
     env: BTreeMap<String, String>,
+    /// The custom resources of every node.
+    #[serde(default)]
+    resources: Map<String, Value>,
 }
 
 impl Cluster {
@@ -87,7 +89,7 @@ impl Cluster {
         } else {
             argv.push(format!("--address={ADDRESS}:{gcs}"));
         }
-        argv.extend(node_arguments(member, agent));
+        argv.extend(node_arguments(member, agent, self.resources.clone()));
         env.extend(self.env.clone());
         Ok(Process {
             name: member.name(),
@@ -191,6 +193,7 @@ pub(super) fn plan(layout: &Layout<'_>, python: &Path, scratch: &Path) -> Result
         temp: temp.clone(),
         scratch: scratch.to_owned(),
         env: shared_environment(layout, python),
+        resources: ray_job::custom_resources(&layout.order.launch.spec),
     };
     // Members that are added later join the same cluster.
     let kept = durable::write_json(&layout.record.path(CLUSTER), &cluster);
@@ -204,11 +207,18 @@ pub(super) fn plan(layout: &Layout<'_>, python: &Path, scratch: &Path) -> Result
     let shared = cluster.env;
 
     let (ready, verdict) = (layout.record.path(STATUS).join("ready"), layout.record.path(STATUS).join("verdict.json"));
+    let mut entrypoint = task::expand(&layout.order.launch, &spec.entrypoint);
+    // Ray starts the entrypoint in the working directory of its runtime environment.
+    if spec.job.as_ref().is_none_or(|job| job.environment().get("working_dir").is_none_or(Value::is_null)) {
+        entrypoint = format!("cd {} && {entrypoint}", quoted(&shown(&layout.working_dir)));
+    }
     let job = json!({
         "id": attempt,
         "dashboard": format!("http://{ADDRESS}:{dashboard}"),
         "nodes": layout.members.len(),
-        "entrypoint": format!("cd {} && {}", quoted(&shown(&layout.working_dir)), task::expand(&layout.order.launch, &spec.entrypoint)),
+        "entrypoint": entrypoint,
+        "options": spec.job.as_ref().map(|job| job.request()).unwrap_or_default(),
+        "packages": spec.job.as_ref().map(|job| job.packages()).unwrap_or_default(),
         "log": temp.join("session_latest/logs").join(format!("job-driver-{attempt}.log")),
         "ready": ready,
         "verdict": verdict,
@@ -262,7 +272,9 @@ fn shared_environment(layout: &Layout<'_>, python: &Path) -> BTreeMap<String, St
     .collect()
 }
 
-fn node_arguments(member: &Member, agent_port: u16) -> [String; 11] {
+fn node_arguments(member: &Member, agent_port: u16, mut resources: Map<String, Value>) -> [String; 11] {
+    // Lets a task request a member of a group: resources={"GROUP": 0.01}.
+    resources.entry(member.group.as_str()).or_insert(json!(1));
     [
         "--block".to_owned(),
         format!("--node-ip-address={ADDRESS}"),
@@ -275,8 +287,7 @@ fn node_arguments(member: &Member, agent_port: u16) -> [String; 11] {
         // `ray start` only accepts whole GPUs. For a share, Ray sees one device, and tasks can
         // request parts of it. The environment tells members which part of the device they may use.
         format!("--num-gpus={}", member.devices.len()),
-        // Lets a task request a member of a group: resources={"GROUP": 0.01}.
-        format!("--resources={}", json!({ member.group.as_str(): 1 })),
+        format!("--resources={}", Value::from(resources)),
         format!("--memory={}", member.each.memory_mib.saturating_mul(1024 * 1024)),
         format!("--object-store-memory={OBJECT_STORE}"),
         "--log-color=false".to_owned(),

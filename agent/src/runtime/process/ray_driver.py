@@ -19,9 +19,15 @@ START_TIMEOUT_S = 180
 RESPONSE_TIMEOUT_S = 60
 TAIL_BYTES = 2048
 TAIL_LINES = 12
+# Ray's reasons for not starting a driver that come from the job's runtime environment or resources.
+OF_OPTIONS = ("RUNTIME_ENV_SETUP_FAILURE", "JOB_SUPERVISOR_ACTOR_START_FAILURE", "JOB_SUPERVISOR_ACTOR_START_TIMEOUT")
 
 
 class Unreachable(Exception):
+    pass
+
+
+class Refused(Unreachable):
     pass
 
 
@@ -34,20 +40,25 @@ class Job:
         self.log = None
         self.unread = b""
 
-    def request(self, path, body=None):
+    def request(self, path, body=None, package=None):
         """Returns the JSON of the response, or None for 404."""
         request = urllib.request.Request(self.job["dashboard"] + path)
         request.add_header("Authorization", "Bearer " + self.token)
         if body is not None:
             request.data = json.dumps(body).encode()
             request.add_header("Content-Type", "application/json")
+        if package is not None:
+            request.method = "PUT"
+            request.data = package
+            request.add_header("Content-Length", str(os.fstat(package.fileno()).st_size))
         try:
-            with self.opener.open(request, timeout=15) as response:
-                return json.load(response)
+            with self.opener.open(request, timeout=RESPONSE_TIMEOUT_S if package else 15) as response:
+                return None if package else json.load(response)
         except urllib.error.HTTPError as error:
             if error.code == 404:
                 return None
-            raise Unreachable(f"{path}: HTTP {error.code}: {error.read(500).decode(errors='replace')}")
+            kind = Refused if error.code == 400 else Unreachable
+            raise kind(f"{path}: HTTP {error.code}: {error.read().decode(errors='replace')[-500:]}")
         except (OSError, ValueError) as error:
             raise Unreachable(f"{path}: {error}")
 
@@ -85,17 +96,29 @@ class Job:
 
     def submit(self):
         """Submits the job. A response may get lost, so it checks for the job before it submits it again."""
-        deadline = time.monotonic() + RESPONSE_TIMEOUT_S
-        body = {"entrypoint": self.job["entrypoint"], "submission_id": self.job["id"]}
+        deadline = time.monotonic() + RESPONSE_TIMEOUT_S * (1 + len(self.job["packages"]))
+        body = {**self.job["options"], "entrypoint": self.job["entrypoint"], "submission_id": self.job["id"]}
         while True:
             try:
                 if self.request("/api/jobs/" + self.job["id"]) is None:
+                    self.upload_packages()
                     self.request("/api/jobs/", body)
                 return
             except Unreachable as error:
+                # Ray also refuses the repetition of a request that has arrived meanwhile.
+                if isinstance(error, Refused) and "already exists" not in str(error):
+                    self.fail("user", f"Ray refused the job: {error}")
                 if time.monotonic() > deadline:
                     self.fail("infrastructure", f"Ray did not accept the job: {error}")
             time.sleep(1)
+
+    def upload_packages(self):
+        """Gives Ray the files of the workload's code, which is the current directory, that the runtime environment names."""
+        for name in self.job["packages"]:
+            if not os.path.isfile(name):
+                self.fail("user", f"the runtime environment uses gcs://{name}, but spec.code has no such file")
+            with open(name, "rb") as package:
+                self.request("/api/packages/gcs/" + name, package=package)
 
     def follow(self):
         last_response = time.monotonic()
@@ -133,9 +156,17 @@ class Job:
         code = info.get("driver_exit_code")
         if info["status"] == "STOPPED":
             self.fail("user", "the Ray job was stopped through Ray's own API")
-        if code is None:
-            self.fail("infrastructure", "Ray could not run the job: " + str(info.get("message"))[-TAIL_BYTES:])
         end = "\n".join(self.unread.decode(errors="replace").splitlines()[-TAIL_LINES:])
+        if code is None and "UnicodeDecodeError" in str(info.get("message")):
+            # Ray reads the log of a driver that has failed, before it records the exit code.
+            what = "the Ray job failed, and Ray has lost its exit code because its log is not UTF-8"
+            self.fail("user", f"{what}; the end of its log:\n{end}")
+        if code is None:
+            is_own = self.job["options"] and info.get("error_type") in OF_OPTIONS
+            # The first line names the step, and the end of a traceback has the cause.
+            first, _, rest = str(info.get("message")).partition("\n")
+            said = f"{first[:TAIL_BYTES // 4]}\n{rest[-TAIL_BYTES // 2:]}".strip()
+            self.fail("user" if is_own else "infrastructure", "Ray could not run the job: " + said)
         if code in (-9, 137):
             what = "the Ray job's driver was killed by SIGKILL: by the kernel because memory ran out, or by another process"
             self.fail("infrastructure", f"{what}; the end of its log:\n{end}", 137)

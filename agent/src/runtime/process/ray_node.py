@@ -4,6 +4,8 @@
   would give up while a slow head starts.
 - Its sockets are SOCKETS.store and SOCKETS.raylet. Nodes of one session that start on one machine at the same time would
   otherwise choose the same names, and `ray start` has no option for them.
+- It has a folder of its own for runtime environments. Nodes of one session would share one, and each would remove the
+  wheels and virtual environments that another is installing or using.
 - 127.0.0.1 is not replaced. Ray would use an external address instead, and listen on every interface.
 - The head starts neither the client server nor the parts of the dashboard that no job needs. These are ten processes with
   a gigabyte of memory, all of which must be ready before the first raylet can start.
@@ -47,6 +49,7 @@ def main():
     def params(self, *args, **kwargs):
         kwargs["plasma_store_socket_name"] = sockets + ".store"
         kwargs["raylet_socket_name"] = sockets + ".raylet"
+        kwargs["runtime_env_dir_name"] = "runtime_resources_" + os.path.basename(sockets)
         kwargs["ray_client_server_port"] = None
         plain_params(self, *args, **kwargs)
 

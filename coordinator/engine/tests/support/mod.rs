@@ -92,7 +92,7 @@ pub fn batch(groups: Vec<GroupSpec>) -> WorkloadSpec {
 /// Returns a Ray workload with a tiny head.
 pub fn ray(head_milli: u64, workers: Vec<GroupSpec>) -> WorkloadSpec {
     let head = HeadSpec { cpu: Cpu(head_milli), memory: Memory(1) };
-    let ray = RaySpec { entrypoint: "true".into(), image: None, head, workers };
+    let ray = RaySpec { entrypoint: "true".into(), image: None, head, workers, job: None };
     WorkloadSpec { ray: Some(Box::new(ray)), ..WorkloadSpec::default() }
 }
 

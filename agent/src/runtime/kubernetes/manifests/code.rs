@@ -31,6 +31,15 @@ pub(super) fn path_for_spark(file: &str) -> String {
 impl Layout<'_> {
     /// Mounts the code in all containers. It becomes the working directory of the first one, unless that states its own.
     pub(super) fn add_code(&self, template: &mut Value, placement: &GroupPlacement) -> Result<(), ManifestError> {
+        // Ray distributes a job's packages itself, so only its submitter needs them.
+        match self.order.spec.ray_job().is_some_and(|job| !job.packages().is_empty()) {
+            true => Ok(()),
+            false => self.fetch_code(template, placement),
+        }
+    }
+
+    /// Does the same for a pod that needs the code in any case.
+    pub(super) fn fetch_code(&self, template: &mut Value, placement: &GroupPlacement) -> Result<(), ManifestError> {
         let Some(digest) = &self.order.spec.code else { return Ok(()) };
         let Guard { image, address, key } = self.guard.ok_or(ManifestError::NoGuard)?;
         let volume =

@@ -4,11 +4,11 @@
 //! It is submitted only once because the submission has the attempt's id, which a replaced submitter looks
 //! for first, the `RayJob` is not retried, and a failed head is not replaced. The entrypoint is a file from a
 //! config map, because the shells between a `RayJob` and its driver would each interpret it
-//! differently.
+//! differently. A job with `spec.ray.job` has a submitter of its own instead: see `ray_submitter.py`.
 
 use protocol::control::GroupPlacement;
 use protocol::kubernetes::is_other_accelerator;
-use protocol::workload::Framework;
+use protocol::workload::{Framework, RayJobSpec};
 use serde_json::{Value, json};
 
 use super::super::kinds::{Kind, Manifest};
@@ -19,12 +19,14 @@ use super::layout::{FrameworkObjects, Layout};
 use super::names::name;
 use super::nodes::keep_node;
 use super::pod::Container;
-use crate::runtime::DASHBOARD_TIME;
-use crate::runtime::task;
+use crate::runtime::{DASHBOARD_TIME, ray_job, task};
 
 /// The folder with the entrypoint in the head's pod.
 const ENTRYPOINT_FOLDER: &str = "/etc/tidewater";
 const ENTRYPOINT: &str = "entrypoint.sh";
+/// The program that submits a job with `spec.ray.job`, and its input. They are beside the entrypoint.
+const SUBMITTER_PROGRAM: &str = "ray_submitter.py";
+const SUBMITTER_INPUT: &str = "job.json";
 /// The role of the pod that submits the job and prints its log.
 pub(super) const SUBMITTER: &str = "submitter";
 /// How often that pod is replaced. KubeRay fails the `RayJob` with the last one.
@@ -44,8 +46,7 @@ pub(super) fn objects(layout: &Layout<'_>) -> Result<FrameworkObjects, ManifestE
     let job = name(order, "", Framework::Ray.kind().max_name_length as usize);
     let head = layout.placement("head")?;
     let mut template = layout.template(head, Container::of_image("ray-head", image, "head", &RAY_COMMAND))?;
-    let source = json!({"configMap": {"name": job}});
-    Volume { name: "entrypoint", source, path: ENTRYPOINT_FOLDER, access: Access::Read }.mount(&mut template);
+    mount_entrypoint(&mut template, &job);
     set_dashboard_timeout(&mut template);
     let mut samples = vec![layout.sample(&format!("{job}-head"), &template)];
     let mut head_parameters = start_parameters(layout, head);
@@ -65,13 +66,24 @@ pub(super) fn objects(layout: &Layout<'_>) -> Result<FrameworkObjects, ManifestE
             "template": template,
         }));
     }
-    let entrypoint = json!({
+    let command = task::expand(order, &spec.entrypoint);
+    let mut entrypoint = json!({
         "apiVersion": "v1",
         "kind": "ConfigMap",
         "metadata": layout.metadata(&job, layout.labels()),
         "immutable": true,
-        "data": {ENTRYPOINT: format!("{}\n", task::expand(order, &spec.entrypoint))},
+        "data": {ENTRYPOINT: format!("{command}\n")},
     });
+    let mut submitter = submitter_template(layout, image);
+    if let Some(options) = &spec.job {
+        let mut request = options.request();
+        request.insert("entrypoint".into(), command.into());
+        let input = json!({"request": request, "packages": options.packages()});
+        entrypoint["data"][SUBMITTER_INPUT] = json!(input.to_string());
+        entrypoint["data"][SUBMITTER_PROGRAM] = json!(include_str!("ray_submitter.py"));
+        mount_entrypoint(&mut submitter, &job);
+        use_own_submitter(layout, &mut submitter, options, head)?;
+    }
     let mut metadata = layout.metadata(&job, layout.labels());
     metadata["annotations"] = json!({"ray.io/disable-provisioned-head-restart": "true"});
     if order.spec.fence().is_some() {
@@ -94,7 +106,7 @@ pub(super) fn objects(layout: &Layout<'_>) -> Result<FrameworkObjects, ManifestE
             "submitterConfig": {"backoffLimit": SUBMITTER_RETRIES},
             "backoffLimit": 0,
             "shutdownAfterJobFinishes": true,
-            "submitterPodTemplate": submitter_template(layout, image),
+            "submitterPodTemplate": submitter,
             "rayClusterSpec": cluster,
         },
     });
@@ -103,6 +115,28 @@ pub(super) fn objects(layout: &Layout<'_>) -> Result<FrameworkObjects, ManifestE
         Manifest { kind: Kind::RayJob, name: job, object },
     ];
     Ok(FrameworkObjects { objects, samples })
+}
+
+fn mount_entrypoint(template: &mut Value, config_map: &str) {
+    let source = json!({"configMap": {"name": config_map}});
+    Volume { name: "entrypoint", source, path: ENTRYPOINT_FOLDER, access: Access::Read }.mount(template);
+}
+
+/// Replaces KubeRay's command in the submitter's pod, and gives that the job's packages.
+fn use_own_submitter(
+    layout: &Layout<'_>,
+    template: &mut Value,
+    job: &RayJobSpec,
+    head: &GroupPlacement,
+) -> Result<(), ManifestError> {
+    let [program, input] = [SUBMITTER_PROGRAM, SUBMITTER_INPUT].map(|file| format!("{ENTRYPOINT_FOLDER}/{file}"));
+    template["spec"]["containers"][0]["command"] = json!(["python3", program, input]);
+    if !job.packages().is_empty() {
+        layout.fetch_code(template, head)?;
+        // With the head's resources, the pod might not fit beside the gang.
+        template["spec"]["initContainers"][0]["resources"] = template["spec"]["containers"][0]["resources"].clone();
+    }
+    Ok(())
 }
 
 /// Gives Ray's dashboard more time to start than Ray's default of 30 s, unless the container sets
@@ -122,6 +156,11 @@ fn start_parameters(layout: &Layout<'_>, placement: &GroupPlacement) -> Value {
     let mut parameters = json!({"num-cpus": layout.main_resources(placement).cpu_milli.div_ceil(1000).to_string()});
     if layout.devices.get(&placement.group).is_some_and(|devices| !is_other_accelerator(&devices.resource)) {
         parameters["num-gpus"] = json!(placement.each.gpus().to_string());
+    }
+    let resources = ray_job::custom_resources(&layout.order.spec);
+    if !resources.is_empty() {
+        // KubeRay puts it into a shell's command as it is.
+        parameters["resources"] = json!(format!("'{}'", Value::from(resources)));
     }
     parameters
 }

@@ -74,3 +74,17 @@ fn missing_object_differs_from_missing_image() {
 fn job_deadline_without_pods_is_user_failure() {
     assert_eq!(class_of(&batch(1), vec![], conditions("Failed", "DeadlineExceeded")), Some(FailureClass::User));
 }
+
+#[test]
+fn failed_ray_job_has_the_exit_code_of_its_driver() {
+    for (message, expected) in [
+        ("Job entrypoint command failed with exit code 3, last available logs (truncated", Some(3)),
+        ("Job entrypoint command failed with exit code -15. No logs available.", Some(143)),
+        ("runtime_env setup failed: pip failed with exit code 1.", None),
+    ] {
+        let status = json!({"jobDeploymentStatus": "Running", "jobStatus": "FAILED", "message": message});
+        let progress = progress::of(&ray(), &objects(&ray(), vec![], status));
+        let Progress::Ended(AttemptState::Failed { exit_code, .. }) = progress else { panic!("{progress:?}") };
+        assert_eq!(exit_code, expected, "{message}");
+    }
+}

@@ -5,6 +5,7 @@ mod isolation;
 mod kept_fields;
 mod memory;
 mod nodes;
+mod ray_job;
 mod security;
 mod training;
 

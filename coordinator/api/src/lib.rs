@@ -14,6 +14,7 @@ pub mod logs;
 pub mod objects;
 mod operations;
 pub mod pages;
+mod ray;
 pub mod ring;
 pub mod routes;
 pub mod sign_in;
@@ -81,6 +82,8 @@ pub struct Settings {
     pub installation: Option<Installation>,
     /// The store for uploaded code; with `None`, workloads with code are refused.
     pub code: Option<CodeStore>,
+    /// The most logs that clients of Ray's Jobs API may follow at once.
+    pub max_ray_tails: usize,
     /// Ends long-lived responses (watches, logs, events, tunnels) when it is cancelled.
     pub stopping: CancellationToken,
 }
@@ -97,6 +100,7 @@ impl Default for Settings {
             gate: None,
             installation: None,
             code: None,
+            max_ray_tails: 4096,
             stopping: CancellationToken::new(),
         }
     }
@@ -125,6 +129,7 @@ struct Inner {
     pool_summaries: Arc<config::PoolSummaries>,
     pages: crate::pages::PageCache,
     tunnel_permits: workloads::tunnel::TunnelPermits,
+    tail_permits: Arc<tokio::sync::Semaphore>,
 }
 
 impl Api {
@@ -132,6 +137,7 @@ impl Api {
         let reasons = Arc::<Reasons>::default();
         let ring = Ring::follow(handle.clone(), &settings, reasons.clone());
         let inner = Inner {
+            tail_permits: Arc::new(tokio::sync::Semaphore::new(settings.max_ray_tails)),
             handle,
             settings,
             routes: routes::table(),
@@ -197,6 +203,11 @@ impl Api {
     /// Returns the permits for tunnels into workloads.
     pub(crate) fn tunnel_permits(&self) -> &workloads::tunnel::TunnelPermits {
         &self.0.tunnel_permits
+    }
+
+    /// Returns the permits for following the logs of Ray's jobs.
+    pub(crate) fn tail_permits(&self) -> &Arc<tokio::sync::Semaphore> {
+        &self.0.tail_permits
     }
 
     /// Reads the state within the time limit. `look` must be short, because it runs on the core's thread.
@@ -317,8 +328,10 @@ pub fn serve_beside_with(
 /// layer costs every request a copy of the service and a heap allocation.
 async fn wrap_request(State(api): State<Api>, mut request: Request, next: Next) -> Response {
     let takes_lists = ["/workloads", "/submissions"].iter().any(|end| request.uri().path().ends_with(end));
+    let is_of_ray = ray::has_path(request.uri().path());
     let (max_body, limit) = match request.uri().path().starts_with(workloads::code::PATH) {
         true => (code_archive::MAX_CHUNK, workloads::code::TIME_LIMIT),
+        false if is_of_ray => (body::MAX_BODY, ray::time_limit(request.uri().path())),
         false => (if takes_lists { protocol::api::MAX_LIST_BYTES } else { body::MAX_BODY }, api.settings().timeout * 2),
     };
     DefaultBodyLimit::max(max_body).apply(&mut request);
@@ -338,6 +351,7 @@ async fn wrap_request(State(api): State<Api>, mut request: Request, next: Next) 
         // Clients repeat a request after status 503, and a command must not run twice.
         if is_upgrade { ApiError::Conflict(text) } else { ApiError::Unavailable(text) }.into_response()
     });
+    let response = if is_of_ray { Box::pin(ray::with_plain_error(response)).await } else { response };
     span.record("status", response.status().as_u16());
     span.in_scope(|| tracing::debug!("responded"));
     counted.end(api.metrics(), &response);

@@ -181,6 +181,9 @@ fn without_new_fields(mut spec: WorkloadSpec) -> WorkloadSpec {
     if let Some(batch) = &mut spec.batch {
         batch.launcher = None;
     }
+    if let Some(ray) = &mut spec.ray {
+        ray.job = None;
+    }
     spec.objects.retain(|object| !object.shapes_gang() && object.exposed_as().is_none());
     WorkloadSpec {
         volumes: vec![],

@@ -15,7 +15,7 @@ use crate::sign_in::{audit, identity, tokens, web};
 use crate::workloads::{bulk, enter, forecast};
 use crate::{
     Api, ROOT, backup, capacity, clusters, cordons, dashboard, explain, forget, health, issuer, kubernetes, logs,
-    metrics, pages, quarantines, restored, workloads,
+    metrics, pages, quarantines, ray, restored, workloads,
 };
 
 /// The requirement for running a handler. Reads then leave out the workloads that the caller may not
@@ -52,6 +52,11 @@ pub struct Route {
 }
 
 impl Route {
+    /// Returns the namespace of its requests if its path names none.
+    pub(crate) fn default_namespace(&self) -> Option<&'static str> {
+        ray::has_path(&self.path).then_some(ray::DEFAULT_NAMESPACE)
+    }
+
     /// Returns true if it leads into a running job. Such a request may change anything, even if it is a GET.
     pub fn enters_a_job(&self) -> bool {
         protocol::tunnel::Subresource::ALL.iter().any(|subresource| subresource.name() == self.verb)
@@ -121,8 +126,8 @@ pub fn table() -> RouteTable {
 }
 
 pub(crate) fn all() -> Routes {
-    let groups: [fn(Routes) -> Routes; 6] =
-        [kubernetes::routes, of_workloads, of_fleet, of_coordinators, of_sign_in, pages::routes];
+    let groups: [fn(Routes) -> Routes; 7] =
+        [kubernetes::routes, ray::routes, of_workloads, of_fleet, of_coordinators, of_sign_in, pages::routes];
     groups.into_iter().fold(Routes::default(), |routes, add| add(routes))
 }
 

@@ -57,6 +57,7 @@ pub(crate) async fn run(api: &Api, gate: &Arc<Gate>, request: Request, next: Nex
     let names = parts.extract::<RawPathParams>().await.ok();
     let mut entry = Entry::new(gate, &parts, route, names.as_ref());
     let namespace = names.iter().flatten().find(|(name, _)| *name == "namespace").map(|(_, value)| value.to_owned());
+    let namespace = namespace.or_else(|| route?.default_namespace().map(str::to_owned));
     let mut lacks_groups = false;
     let response =
         match gate.admit(api, &parts, route.map(|route| (route, namespace)), &mut entry, &mut lacks_groups).await {

@@ -148,6 +148,13 @@ impl Api {
         }
     }
 
+    /// Counts bytes against the user's limit that are not part of a response's body.
+    pub(crate) fn count_sent(&self, bytes: usize) {
+        if let Some(session) = self.session() {
+            session.permit.count(bytes as u64);
+        }
+    }
+
     /// Waits until the request's session has ended, and forever without sign-in.
     pub(crate) async fn session_ended(&self) {
         match self.session() {

@@ -36,7 +36,7 @@ impl From<CodeError> for ApiError {
     }
 }
 
-fn store(api: &Api) -> Result<&CodeStore, ApiError> {
+pub(crate) fn store(api: &Api) -> Result<&CodeStore, ApiError> {
     api.settings().code.as_ref().ok_or_else(|| ApiError::Conflict("this coordinator stores no code".into()))
 }
 
@@ -45,10 +45,7 @@ fn content(body: Result<Bytes, BytesRejection>, dry_run: DryRun) -> Result<Bytes
         StatusCode::PAYLOAD_TOO_LARGE => ApiError::TooLarge(format!("a part of code may have {MAX_CHUNK} bytes")),
         _ => ApiError::Malformed(rejection.body_text()),
     })?;
-    match dry_run.is_on() {
-        true => Err(ApiError::Malformed("dryRun: it is not supported for uploads: leave it out".into())),
-        false => Ok(content),
-    }
+    dry_run.refuse_for("uploads").map(|()| content)
 }
 
 /// `POST /code/{namespace}` with an index: says which of its chunks are missing.

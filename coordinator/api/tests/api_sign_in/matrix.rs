@@ -4,7 +4,7 @@ use access::dev_issuer::DevIssuer;
 use api::routes::Route;
 use serde_json::{Value, json};
 
-use super::samples::{flock_kind, native};
+use super::samples::{flock_kind, native, stored};
 use super::{Site, job, object};
 
 const ROLES: [&str; 4] = ["viewer", "submitter", "operator", "admin"];
@@ -43,8 +43,12 @@ enum Object {
     Namespace,
     /// All of the namespace `team-a`.
     WholeNamespace,
+    /// An object that an admin has stored for all pools of `team-a`.
+    Stored,
     /// A workload of `team-a` in `research`.
     Workload,
+    /// The namespace `default`, or a workload of it in `research`.
+    OfDefault,
     /// The pool `research`.
     Pool,
     /// The whole federation.
@@ -57,6 +61,18 @@ fn expected(route: &Route) -> (&'static str, Object) {
     if ["get discovery", "review permissions", "review sessions"].contains(&&*format!("{} {}", route.verb, route.kind))
     {
         return ("", Object::Own);
+    }
+    if let Some(of_ray) = expected_of_ray(route) {
+        return of_ray;
+    }
+    if ["configmaps", "services", "secrets"].contains(&route.kind) {
+        let role = if route.method.is_safe() { "viewer" } else { "submitter" };
+        return match route.verb {
+            "list" if !route.path.contains("{namespace}") => (role, Object::Shared),
+            verb if verb == "list" || route.kind == "secrets" => (role, Object::Namespace),
+            "create" => (role, Object::Workload),
+            _ => (role, Object::Stored),
+        };
     }
     // Other kinds that are made from workloads need the same roles.
     let path = VIEWS.iter().fold(route.path.clone(), |path, (root, plural)| match path.strip_prefix(root) {
@@ -124,13 +140,31 @@ fn expected(route: &Route) -> (&'static str, Object) {
     }
 }
 
+/// Does the same for Ray's Jobs API, whose paths have a namespace only in their prefix.
+fn expected_of_ray(route: &Route) -> Option<(&'static str, Object)> {
+    let (prefix, path) = route.path.split_once("/api/")?;
+    let (role, object) = match (route.method.as_str(), path) {
+        ("GET", "version") => return Some(("", Object::Own)),
+        ("GET" | "PUT", "packages/gcs/{name}") => ("submitter", Object::Namespace),
+        ("GET", "jobs/") => ("viewer", Object::Namespace),
+        ("GET", "jobs/{name}" | "jobs/{name}/logs" | "jobs/{name}/logs/tail") => ("viewer", Object::Workload),
+        ("POST", "jobs/" | "jobs/{name}/stop") | ("DELETE", "jobs/{name}") => ("submitter", Object::Workload),
+        _ => return None,
+    };
+    Some((role, if prefix.is_empty() { Object::OfDefault } else { object }))
+}
+
+fn ray_job(id: &str) -> Value {
+    json!({"entrypoint": "train-command", "submission_id": id, "metadata": {"tidewater.dev/pool": "research"}})
+}
+
 /// Returns each scope with the objects that it covers, besides shared ones.
 fn scopes() -> [(&'static str, Value, &'static [Object]); 6] {
-    use Object::{Everything, Namespace, Pool, WholeNamespace, Workload};
+    use Object::{Everything, Namespace, OfDefault, Pool, Stored, WholeNamespace, Workload};
     [
-        ("all", json!({}), &[Namespace, WholeNamespace, Workload, Pool, Everything]),
-        ("namespace", json!({"namespaces": ["team-a"]}), &[Namespace, WholeNamespace, Workload]),
-        ("subtree", json!({"pools": ["ml"]}), &[Namespace, Workload, Pool]),
+        ("all", json!({}), &[Namespace, WholeNamespace, Stored, Workload, OfDefault, Pool, Everything]),
+        ("namespace", json!({"namespaces": ["team-a"]}), &[Namespace, WholeNamespace, Stored, Workload]),
+        ("subtree", json!({"pools": ["ml"]}), &[Namespace, Workload, OfDefault, Pool]),
         ("both", json!({"namespaces": ["team-a"], "pools": ["research"]}), &[Namespace, Workload]),
         ("other-namespace", json!({"namespaces": ["team-b"], "pools": ["ml"]}), &[]),
         ("other-pool", json!({"namespaces": ["team-a"], "pools": ["other"]}), &[Namespace]),
@@ -144,6 +178,8 @@ fn request(route: &Route, event: &str) -> (String, Value) {
     new["metadata"]["namespace"] = json!("team-a");
     let kind = if route.path.contains("{plural}") { "flocks" } else { route.kind };
     let (name, body) = match (route.verb, kind) {
+        (_, "raysubmissions" | "raylogs") => ("Ray_Job", ray_job("new")),
+        (_, "raypackages") => ("_ray_pkg_0.zip", Value::Null),
         (_, "workloadkinds") => ("flocks.birds.example", object("WorkloadKind", "flocks.birds.example", flock_kind())),
         (_, "clustertrainingruntimes") => ("torch", native(kind, "torch")),
         (_, "resourcepools") => ("research", object("ResourcePool", "research", json!({"parent": "ml"}))),
@@ -159,6 +195,7 @@ fn request(route: &Route, event: &str) -> (String, Value) {
         ("create", "workloads") => ("", json!({"kind": "List", "items": [new]})),
         (_, "namespaces") => ("", json!({"metadata": {"name": "team-a"}})),
         ("get" | "exec" | "attach" | "portforward", "pods") => ("train-0", Value::Null),
+        (_, "configmaps" | "services") => (kind, stored(kind, if route.verb == "create" { "new" } else { kind })),
         (_, "events") => (event, Value::Null),
         _ if VIEWS.iter().any(|(_, plural)| *plural == kind) => {
             (kind, native(kind, if route.verb == "create" { "new" } else { kind }))
@@ -174,6 +211,7 @@ fn request(route: &Route, event: &str) -> (String, Value) {
         _ => Value::Null,
     };
     let path = route.path.replace("{group}", "birds.example").replace("{version}", "v1").replace("{plural}", kind);
+    let path = path.replace("{shape}", "workers=2");
     let mut path = path.replace("{namespace}", "team-a").replace("{name}", name).replace("{node}", "gpu-1");
     if route.verb == "deletecollection" {
         path += &format!("?fieldSelector=metadata.name={name}");
@@ -202,6 +240,13 @@ async fn site() -> Site {
         let created =
             site.ask(&site.root, "POST", &format!("{root}/namespaces/team-a/{plural}"), &native(plural, plural)).await;
         assert_eq!(created.code, 201, "{}", created.body);
+    }
+    for plural in ["configmaps", "services"] {
+        let path = format!("/api/v1/namespaces/team-a/{plural}");
+        assert_eq!(site.ask(&site.root, "POST", &path, &stored(plural, plural)).await.code, 201);
+    }
+    for path in ["/api/jobs/", "/ray/team-a/api/jobs/"] {
+        assert_eq!(site.ask(&site.root, "POST", path, &ray_job("Ray_Job")).await.code, 200);
     }
     site.core.set(|switches| switches.log = vec![Ok(b"train-command".to_vec())]);
     site
@@ -270,7 +315,9 @@ async fn every_route_allows_exactly_its_roles_and_scopes() {
             let (code, body) = send(&site, &site.token(user), route, if is_allowed { "?dryRun=All" } else { "" }).await;
             // Objects that the user may not see are missing.
             let is_refused = code == 403
-                || (code == 404 && (object == Object::Workload || reads_first) && !body.contains("has no log"))
+                || (code == 404
+                    && (matches!(object, Object::Workload | Object::Stored) || reads_first)
+                    && !body.contains("has no log"))
                 || (route.verb == "deletecollection" && body.contains(r#""items":[]"#));
             let reveals =
                 !objects.contains(&Object::Workload) && (body.contains("covert") || body.contains("train-command"));
@@ -343,6 +390,27 @@ async fn access_reviews_cover_submissions_and_subresources() {
             assert_eq!(answer.json()["status"]["allowed"], verb == "get" || role == "submitter", "{}", answer.body);
         }
     }
+}
+
+#[tokio::test]
+async fn audit_log_names_the_workloads_of_ray_jobs() {
+    let site = site().await;
+    let token = site.user("owner", "submitter", json!({"namespaces": ["team-a"]})).await;
+    for (method, rest) in [("POST", ""), ("POST", "own/stop"), ("DELETE", "own")] {
+        let path = format!("/ray/team-a/workers=2/api/jobs/{rest}");
+        assert_eq!(site.ask(&token, method, &path, &ray_job("own")).await.code, 200);
+    }
+    let refusal = site.ask(&token, "POST", "/api/jobs/", &ray_job("own")).await;
+    assert!(refusal.code == 403 && !refusal.body.starts_with('{'), "{}", refusal.body);
+    let events = site.get(&site.root, "/audit?user=owner").await.json();
+    let lines: Value = events
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|event| json!([event["action"], event["object"], event["code"]]))
+        .collect();
+    let done = |verb: &str| json!([format!("{verb} raysubmissions"), "team-a/own", 200]);
+    assert_eq!(lines, json!([done("create"), done("cancel"), done("delete"), ["create raysubmissions", "", 403]]));
 }
 
 #[tokio::test]

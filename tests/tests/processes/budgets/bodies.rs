@@ -51,6 +51,8 @@ pub fn object(plural: &str, name: &str) -> Option<Value> {
                 "mainApplicationFile": "local:///a.py", "driver": {}, "executor": {}});
             ("sparkoperator.k8s.io/v1beta2", "SparkApplication", spec)
         }
+        "services" => ("v1", "Service", json!({"clusterIP": "None", "selector": {"a": "b"}})),
+        "configmaps" => return Some(json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}})),
         "pods" => ("v1", "Pod", template["spec"].clone()),
         "deployments" => {
             let template =
@@ -106,6 +108,14 @@ pub fn many_containers(tenths: usize) -> String {
 
 pub fn one_container_many_times(tenths: usize) -> String {
     containers(&joined(2_500 * tenths, |number| format!(r#"{{"name":"a","env":[{{"name":"{number}"}}]}}"#)))
+}
+
+pub fn ray_job(tenths: usize) -> String {
+    let texts = mapping(450 * tenths, r#""""#);
+    let amounts = mapping(450 * tenths, "1");
+    let options =
+        format!(r#""metadata":{texts},"runtime_env":{{"env_vars":{texts}}},"entrypoint_resources":{amounts}"#);
+    format!(r#"{{"entrypoint":"x",{options}}}"#)
 }
 
 pub fn list(tenths: usize) -> String {

@@ -110,6 +110,7 @@ pub fn of_all_routes(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     let kind_of = |route: &api::routes::Route| if route.path.contains("{plural}") { "flocks" } else { route.kind };
     let path_of = |route: &api::routes::Route| {
         let path = route.path.replace("{group}/{version}", "birds.example/v1").replace("{plural}", kind_of(route));
+        let path = path.replace("{shape}", "workers=1");
         path.replace("{namespace}", "default").replace("{name}", kind_of(route))
     };
     let is_submission = |path: &str| path == "/apis/tidewater.dev/v1/workloads" || path.ends_with("/submissions");
@@ -151,8 +152,21 @@ pub fn of_all_routes(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     }
     eprintln!("    {} routes; the costliest answer and refusal: {slowest:?}", routes.len());
     of_patches_and_lists(&mut capped)?;
+    of_ray_jobs(&mut capped)?;
     capped.federation.stop()?;
     Ok(TestResult::Passed)
+}
+
+/// The bodies above lack an entrypoint, and uploads take no dry run.
+fn of_ray_jobs(capped: &mut Capped<'_>) -> anyhow::Result<()> {
+    let job =
+        capped.check_growth(&Method::POST, "/api/jobs/?dryRun=All", JSON, bodies::ray_job).context("a Ray job")?;
+    ensure!(job.code == 200, "{}", job.text);
+    let package = |tenths: usize| "PK".repeat(tenths * (5 << 20));
+    let stored = capped.check_growth(&Method::PUT, "/api/packages/gcs/a.zip", JSON, package).context("a package")?;
+    ensure!(stored.code == 200, "{}", stored.text);
+    eprintln!("    a Ray job in {:?}, and 100 MiB of code in {:?}", job.cost, stored.cost);
+    Ok(())
 }
 
 fn of_patches_and_lists(capped: &mut Capped<'_>) -> anyhow::Result<()> {

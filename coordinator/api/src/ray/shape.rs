@@ -1,0 +1,158 @@
+//! The size of a job's Ray cluster, and its place in the queue. Ray's API has no fields for these, so they come from the
+//! address and from the job's metadata.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::str::FromStr;
+
+use protocol::ids::GroupName;
+use protocol::pool::PoolPath;
+use protocol::resources::{Cpu, Gpus, Memory, Span};
+use protocol::sku::Sku;
+use protocol::workload::{GroupSpec, HeadSpec, RayJobSpec, RaySpec, RetrySpec, WorkloadSpec};
+
+use super::{RAY_VERSION, quoted};
+use crate::errors::ApiError;
+
+/// Begins the keys of metadata that are settings.
+const PREFIX: &str = "tidewater.dev/";
+const KEYS: &str =
+    "workers, cpu, memory, gpus, gpu, head-cpu, head-memory, image, pool, priority, preemptible, retries, time-limit";
+/// The longest value of a setting, in bytes.
+const MAX_VALUE: usize = 512;
+const DEFAULT_HEAD: HeadSpec = HeadSpec { cpu: Cpu(1_000), memory: Memory(4_096) };
+const DEFAULT_WORKER: HeadSpec = HeadSpec { cpu: Cpu(2_000), memory: Memory(4_096) };
+
+/// The settings that a request has.
+#[derive(Debug, Default)]
+pub(super) struct Shape {
+    /// The smallest and the largest number.
+    workers: Option<(u32, u32)>,
+    cpu: Option<Cpu>,
+    memory: Option<Memory>,
+    gpus: Option<Gpus>,
+    models: Vec<Sku>,
+    head_cpu: Option<Cpu>,
+    head_memory: Option<Memory>,
+    image: Option<String>,
+    pool: Option<PoolPath>,
+    priority: i32,
+    preemptible: Option<bool>,
+    retries: u32,
+    time_limit: Option<Span>,
+}
+
+/// The reason why a setting is refused.
+#[derive(Debug, thiserror::Error)]
+enum BadSetting {
+    #[error("this setting is unknown: write one of {KEYS}")]
+    Unknown,
+    #[error("its value must have between 1 and {MAX_VALUE} bytes")]
+    Length,
+    #[error("{0}")]
+    Value(String),
+}
+
+fn parse<T: FromStr<Err: Display>>(value: &str) -> Result<T, BadSetting> {
+    value.parse().map_err(|error: T::Err| BadSetting::Value(error.to_string()))
+}
+
+fn parse_as<T: FromStr>(value: &str, expected: &str) -> Result<T, BadSetting> {
+    value.parse().map_err(|_| BadSetting::Value(format!("write {expected}")))
+}
+
+impl Shape {
+    /// Reads `KEY=VALUE,…` of the address, and then the metadata, which has precedence.
+    pub fn of(in_address: &str, metadata: &BTreeMap<String, String>) -> Result<Self, ApiError> {
+        let mut shape = Self::default();
+        for setting in in_address.split(',').filter(|setting| !setting.is_empty()) {
+            let (key, value) = setting.split_once('=').unwrap_or((setting, ""));
+            let refused = |bad| ApiError::Malformed(format!("{} in the address: {bad}", quoted(setting)));
+            shape.set(key, value).map_err(refused)?;
+        }
+        for (full_key, value) in metadata {
+            let Some(key) = full_key.strip_prefix(PREFIX) else { continue };
+            let refused = |bad| ApiError::Malformed(format!("metadata[{}]: {bad}", quoted(full_key)));
+            shape.set(key, value).map_err(refused)?;
+        }
+        Ok(shape)
+    }
+
+    fn set(&mut self, key: &str, value: &str) -> Result<(), BadSetting> {
+        if !KEYS.split(", ").any(|known| known == key) {
+            return Err(BadSetting::Unknown);
+        }
+        if value.is_empty() || value.len() > MAX_VALUE {
+            return Err(BadSetting::Length);
+        }
+        match key {
+            "workers" => {
+                let (min, max) = value.split_once('-').unwrap_or((value, value));
+                let expected = "a number such as 4, or a range such as 2-8";
+                self.workers = Some((parse_as(min, expected)?, parse_as(max, expected)?));
+            }
+            "cpu" => self.cpu = Some(parse(value)?),
+            "memory" => self.memory = Some(parse(value)?),
+            "gpus" => self.gpus = Some(parse(value)?),
+            "gpu" => self.models = value.split(['+', ',']).map(parse).collect::<Result<_, _>>()?,
+            "head-cpu" => self.head_cpu = Some(parse(value)?),
+            "head-memory" => self.head_memory = Some(parse(value)?),
+            "image" => self.image = Some(value.to_owned()),
+            "pool" => self.pool = Some(parse(value)?),
+            "priority" => self.priority = parse_as(value, "a whole number")?,
+            "preemptible" => self.preemptible = Some(parse_as(value, "true or false")?),
+            "retries" => self.retries = parse_as(value, "a number of retries, such as 3")?,
+            "time-limit" => self.time_limit = Some(parse(value)?),
+            _ => return Err(BadSetting::Unknown),
+        }
+        Ok(())
+    }
+
+    /// Returns the workload of a job. Workers whose size is not stated are large enough for its entrypoint.
+    pub fn workload(self, entrypoint: String, job: RayJobSpec) -> Result<WorkloadSpec, ApiError> {
+        let cpu = job.entrypoint_cpu.unwrap_or_default();
+        let memory = job.entrypoint_memory.unwrap_or_default();
+        let gpus = job.entrypoint_gpus.unwrap_or_default();
+        let head = HeadSpec {
+            cpu: self.head_cpu.unwrap_or(DEFAULT_HEAD.cpu),
+            memory: self.head_memory.unwrap_or(DEFAULT_HEAD.memory),
+        };
+        let (min, max) = self.workers.unwrap_or((1, 1));
+        let least_gpus = gpus.0.div_ceil(1_000).max(u64::from(!self.models.is_empty()));
+        let workers = GroupSpec {
+            name: GroupName::new("workers")?,
+            count: (min == max).then_some(min),
+            min: (min != max).then_some(min),
+            max: (min != max).then_some(max),
+            cpu: self.cpu.unwrap_or(DEFAULT_WORKER.cpu.max(cpu)),
+            memory: self.memory.unwrap_or(DEFAULT_WORKER.memory.max(memory)),
+            gpus: self.gpus.unwrap_or(Gpus(least_gpus * 1_000)),
+            gpu: self.models,
+        };
+        let workers = Vec::from_iter(((min, max) != (0, 0)).then_some(workers));
+        if workers.is_empty() && self.gpus.is_some_and(|gpus| gpus.0 > 0) {
+            return Err(ApiError::Malformed("only workers have GPUs: set workers to at least 1".into()));
+        }
+        // Ray counts whole cores and devices.
+        let whole = |thousandths: u64| thousandths.div_ceil(1_000).saturating_mul(1_000);
+        let nodes = workers.iter().map(|each| (each.cpu, each.memory, each.gpus));
+        let mut nodes = nodes.chain([(head.cpu, head.memory, Gpus(0))]);
+        if !nodes.any(|has| cpu.0 <= whole(has.0.0) && memory <= has.1 && gpus.0 <= whole(has.2.0)) {
+            return Err(ApiError::Malformed(format!(
+                "the entrypoint needs {cpu} cores, {memory} of memory and {gpus} GPUs, which no node of its Ray cluster \
+                 has: raise workers, cpu, memory or gpus"
+            )));
+        }
+        let image = self.image.unwrap_or_else(|| format!("rayproject/ray:{RAY_VERSION}"));
+        let ray = RaySpec { entrypoint, image: Some(image), head, workers, job: Some(Box::new(job)) };
+        Ok(WorkloadSpec {
+            ray: Some(Box::new(ray)),
+            pool: self.pool,
+            priority: self.priority,
+            preemptible: self.preemptible.map(Into::into).unwrap_or_default(),
+            retries: RetrySpec { limit: self.retries, ..RetrySpec::default() },
+            time_limit: self.time_limit,
+            ..WorkloadSpec::default()
+        })
+    }
+}

@@ -36,8 +36,8 @@ impl Kind {
 }
 
 /// The modules of `tests/processes` with heavy tests.
-const HEAVY_MODULES: [&str; 7] =
-    ["real_node::", "torch::", "laptop::pipeline", "demo::", "dashboard::", "budgets::", "large::"];
+const HEAVY_MODULES: [&str; 8] =
+    ["real_node::", "torch::", "laptop::pipeline", "pipelines::", "demo::", "dashboard::", "budgets::", "large::"];
 
 /// Returns the runs that together make all tests of a program, each with its kind and arguments.
 pub fn runs(program: &str) -> Vec<(Kind, Vec<&'static str>)> {

@@ -109,7 +109,7 @@ fn ray_and_spark_tests_run_serially() {
     );
     let programs = [("tests", "processes"), ("agent", "runtime_ray"), ("agent", "runtime_spark")];
     let (output, report) = run(&programs.map(|(package, target)| program(dir.path(), package, target, &alone)));
-    assert!(output.status.success() && report.contains("20 tests passed"), "{report}");
+    assert!(output.status.success() && report.contains("22 tests passed"), "{report}");
 }
 
 #[test]

@@ -60,6 +60,7 @@ mod packages;
 mod parity;
 mod paths;
 mod pauses;
+mod pipelines;
 mod planes;
 mod pod_policy;
 mod prices;
@@ -105,6 +106,10 @@ const TESTS: &[(&str, Test)] = &[
     ("real_node::ray_spark_and_batch_run_exactly_once", real_node::frameworks),
     ("torch::resumes_from_a_volume_after_an_eviction", torch::resumes_in_pods),
     ("laptop::pipeline_runs_on_dev", laptop::python::pipeline),
+    ("pipelines::ray_jobs_survive_queue_failover_and_preemption", pipelines::ray::as_processes),
+    ("pipelines::ray_client_signs_in", pipelines::ray::signs_in),
+    ("pipelines::spark_submit_and_kubectl_work", pipelines::spark::with_kubectl),
+    ("pipelines::spark_submit_signs_in", pipelines::spark::signs_in),
     ("torch::members_form_one_group_as_processes", torch::as_processes),
     ("leadership::workloads_run_once_across_agent_leader_changes", leadership::moves),
     ("cut::partition_moves_only_failover_workloads", cut::of_a_living_agent),
@@ -262,6 +267,12 @@ const BEFORE_RELEASE: &[(&str, Test)] = &[
     ("kinds::ray_service_serves_through_an_upgrade", kinds::ray_serve::serves_through_an_upgrade),
     ("kinds::pytorch_job_and_job_set_train_in_pods", kinds::training::in_real_pods),
     ("laptop::pipeline_runs_in_pods", laptop::pods::run_the_pipeline),
+    ("pipelines::ray_jobs_run_in_pods", pipelines::ray::in_pods),
+    ("pipelines::ray_client_works_on_tidewater", pipelines::ray::client_on_tidewater),
+    ("pipelines::ray_client_works_on_a_real_head", pipelines::ray::client_on_a_real_head),
+    ("pipelines::tools_work_on_tidewater", pipelines::tools::on_tidewater),
+    ("pipelines::tools_work_on_kubernetes", pipelines::tools::on_kubernetes),
+    ("pipelines::spark_submit_behaves_as_on_kubernetes", pipelines::spark::as_on_kubernetes),
     ("torch::lightning_and_accelerate_form_one_group", torch::with_trainers),
 ];
 

@@ -12,7 +12,12 @@ use crate::fenced;
 use crate::kinds::stage::Stage;
 use crate::planes::{programs, runtime};
 
-fn stage<'a>(test_env: &'a TestEnvironment, images: &[Image], operators: &[Component]) -> anyhow::Result<Stage<'a>> {
+/// Starts a stage whose cluster has one real node.
+pub fn stage<'a>(
+    test_env: &'a TestEnvironment,
+    images: &[Image],
+    operators: &[Component],
+) -> anyhow::Result<Stage<'a>> {
     node::check_with(operators)?;
     let images = Images::provide(images, &|line| eprintln!("    {line}"))?;
     let settings = Settings::with_real_node(test_env.path("plane"), NodeSettings::new(images)).and(operators);

@@ -89,7 +89,11 @@ impl Shape {
             "workers" => {
                 let (min, max) = value.split_once('-').unwrap_or((value, value));
                 let expected = "a number such as 4, or a range such as 2-8";
-                self.workers = Some((parse_as(min, expected)?, parse_as(max, expected)?));
+                let (min, max) = (parse_as(min, expected)?, parse_as(max, expected)?);
+                if min == 0 && max > 0 {
+                    return Err(BadSetting::Value("a range must begin at 1 or more".into()));
+                }
+                self.workers = Some((min, max));
             }
             "cpu" => self.cpu = Some(parse(value)?),
             "memory" => self.memory = Some(parse(value)?),
@@ -129,9 +133,15 @@ impl Shape {
             gpus: self.gpus.unwrap_or(Gpus(least_gpus * 1_000)),
             gpu: self.models,
         };
+        let wants_gpus = self.gpus.is_some_and(|gpus| gpus.0 > 0) || !workers.gpu.is_empty();
         let workers = Vec::from_iter(((min, max) != (0, 0)).then_some(workers));
-        if workers.is_empty() && self.gpus.is_some_and(|gpus| gpus.0 > 0) {
+        if workers.is_empty() && wants_gpus {
             return Err(ApiError::Malformed("only workers have GPUs: set workers to at least 1".into()));
+        }
+        if workers.is_empty() && (self.cpu.is_some() || self.memory.is_some()) {
+            return Err(ApiError::Malformed(
+                "cpu and memory are those of workers: use head-cpu and head-memory".into(),
+            ));
         }
         // Ray counts whole cores and devices.
         let whole = |thousandths: u64| thousandths.div_ceil(1_000).saturating_mul(1_000);

@@ -148,6 +148,11 @@ impl Submission {
         let resources = self.entrypoint_resources.take().unwrap_or_default();
         for (name, amount) in &resources {
             thousandths("entrypoint_resources", Some(*amount))?;
+            // Ray would hold the gang for a quarter of an hour, and then fail. It declares those with a colon itself.
+            if !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-./:".contains(&byte)) {
+                let problem = format!("no node would have {}: write letters, digits and _-./", super::quoted(name));
+                return Err(bad("entrypoint_resources", problem));
+            }
             if ["CPU", "GPU", "memory", "object_store_memory"].contains(&name.as_str()) {
                 let remedy = "use entrypoint_num_cpus, entrypoint_num_gpus or entrypoint_memory";
                 return Err(bad("entrypoint_resources", format!("{name} is no custom resource: {remedy}")));

@@ -122,6 +122,13 @@ async fn invalid_submission_gets_one_line() {
     let with_gpu = json!({"entrypoint": "x", "entrypoint_num_gpus": 2});
     refused(&site.post("/ray/default/gpus=1", &with_gpu).await, 400, "which no node of its Ray cluster has");
     refused(&site.post("/ray/default/workers=0,gpus=1", &with_gpu).await, 400, "only workers have GPUs");
+    let plain = json!({"entrypoint": "x"});
+    refused(&site.post("/ray/default/workers=0,gpu=H100", &plain).await, 400, "only workers have GPUs");
+    refused(&site.post("/ray/default/workers=0,cpu=16", &plain).await, 400, "are those of workers");
+    refused(&site.post("/ray/default/workers=0-4", &plain).await, 400, "begin at 1");
+    let with_resource = json!({"entrypoint": "x", "entrypoint_resources": {"a b": 1}});
+    refused(&site.post("", &with_resource).await, 400, "no node would have");
+    assert!(site.api.get("/team-a/api/version").await.failure(400, "BadRequest").contains("/ray/NAMESPACE"));
     refused(&site.post("/ray/default/large", &with_gpu).await, 400, "\"large\" in the address");
     refused(&site.post("/ray/Team", &with_gpu).await, 400, "invalid namespace");
     refused(&site.post("", &json!({})).await, 400, "missing field `entrypoint`");

@@ -2,8 +2,8 @@
 
 import json
 
-from lifecycle import HELD, release, running
-from server import LABEL, apply, job, options, run_cases, until
+from lifecycle import HELD, has_ended, release, running
+from server import LABEL, apply, job, options, pods, run_cases, until
 
 from client import Client
 
@@ -30,4 +30,12 @@ def finds_later_pods_by_label(name):
         follows(name, client)
 
 
-run_cases({case.__name__: case for case in [follows_a_job, finds_later_pods_by_label]})
+def reads_an_ended_job(name):
+    apply(job(name, "echo answer $((6 * 7))"))
+    until("the job's end", lambda: [pod for pod in pods(name) if has_ended(pod)])
+    with Client.program(*STERN, "--no-follow", f"job/{name}") as client:
+        assert client.exit_code() == 0
+        assert "answer 42" in client.output()
+
+
+run_cases({case.__name__: case for case in [follows_a_job, finds_later_pods_by_label, reads_an_ended_job]})

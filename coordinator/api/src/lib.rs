@@ -359,6 +359,20 @@ async fn wrap_request(State(api): State<Api>, mut request: Request, next: Next) 
 }
 
 async fn unknown_path(uri: Uri) -> ApiError {
+    // Ray's client blames status 404 on the server's version.
+    if uri.path().ends_with("/api/version") {
+        let remedy =
+            "write SERVER, SERVER/ray/NAMESPACE or SERVER/ray/NAMESPACE/KEY=VALUE, with %2F for a / in a value";
+        return ApiError::Malformed(format!("this is no address for Ray: {remedy}"));
+    }
+    // kubectl and Helm ask for these when a file has a kind that is not served, and show only this error.
+    if uri.path().ends_with("/customresourcedefinitions") {
+        return ApiError::NotFound(format!(
+            "there are no CRDs, and only the kinds of `kubectl api-resources` are served. For another, such as a \
+             ServiceAccount, a Role or a volume claim: {}",
+            manifest::OTHER_ADVICE
+        ));
+    }
     ApiError::NotFound(format!(
         "path {} does not exist; workloads are at {ROOT}/workloads, pools at {ROOT}/resourcepools, data at {ROOT}/datalocations",
         uri.path()

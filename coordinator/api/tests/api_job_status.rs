@@ -124,15 +124,21 @@ async fn tasks_appear_as_pods_of_their_job() {
         fleet.report(name, AttemptState::Stopped, "1").await;
         fleet.act(name, "release").await;
         let mut watch = fleet.api.stream(&format!("{PODS}?watch=true&labelSelector={selector}")).await;
-        assert_eq!(watch.event().await.unwrap()["object"]["status"]["phase"], "Succeeded");
+        let mut phases = vec![];
+        for _ in 0..3 {
+            phases.push(watch.event().await.unwrap()["object"]["status"]["phase"].as_str().unwrap().to_owned());
+        }
+        phases.sort();
+        assert_eq!(phases, ["Pending", "Pending", "Succeeded"]);
         assert_eq!(fleet.core.place().await, 2);
         assert_eq!(fleet.status(JOBS, &state).await, json!([2, 0, "JobResumed"]));
         for selector in ["", &selector, &format!("job-name={name}")] {
             assert_eq!(fleet.pods(selector).await, ["0 Pending", "1 Succeeded", "2 Pending"], "{selector}");
         }
 
-        let added = watch.event().await.unwrap();
-        let pod = added["object"]["metadata"]["name"].as_str().unwrap();
+        let placed = watch.event().await.unwrap();
+        assert!(placed["object"]["spec"]["nodeName"].is_string(), "{placed}");
+        let pod = placed["object"]["metadata"]["name"].as_str().unwrap();
         let task = pod.strip_suffix("-0").unwrap();
         assert_eq!(fleet.api.get(&format!("{JOBS}/{task}")).await.code, 404);
         fleet.report(task, AttemptState::Running, "").await;

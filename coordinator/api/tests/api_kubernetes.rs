@@ -118,7 +118,11 @@ async fn native_objects_return_native_status() {
             core.report(&format!("default/{plural}"), report).await;
             let mut object = get(&api, &path).await["items"][0].take();
             assert_eq!(object["status"].pointer(field).unwrap_or(&Value::Null), &expected, "{object}");
-            object["spec"].as_object_mut().unwrap().remove("selector");
+            if plural == "jobs" {
+                object["spec"].as_object_mut().unwrap().remove("selector");
+                let added = object["spec"]["template"].as_object_mut().unwrap().remove("metadata").unwrap();
+                assert_eq!(added["labels"]["job-name"], "jobs");
+            }
             assert_eq!([&object["kind"], &object["spec"]], [&sent["kind"], &sent["spec"]]);
         }
     }

@@ -37,13 +37,16 @@ fn is_paused(kind: &KindSpec, object: &Value) -> bool {
     kind.hook == Some(Hook::Job) && object["spec"]["parallelism"] == 0
 }
 
-/// Returns an object with the parallelism of its gang, in place of 0.
+/// Returns a Job with the parallelism that it was submitted with, in place of 0 or of the default.
 pub(super) fn unpaused(object: &Value, workload: &Workload) -> Value {
     let mut object = object.clone();
-    if let Some(manifest) = &workload.spec.manifest
-        && manifest.kind().is_some_and(|kind| is_paused(kind, &object))
-    {
-        object["spec"]["parallelism"] = manifest.object()["spec"]["parallelism"].as_u64().unwrap_or(1).into();
+    let job = workload.spec.manifest.as_ref().filter(|job| job.kind().is_some_and(|kind| kind.hook == Some(Hook::Job)));
+    if let (Some(job), Some(Value::Object(spec))) = (job, object.get_mut("spec")) {
+        match (spec.get("parallelism").and_then(Value::as_u64), job.object()["spec"]["parallelism"].as_u64()) {
+            (Some(0), Some(submitted)) => drop(spec.insert("parallelism".into(), submitted.into())),
+            (Some(0 | 1), None) => drop(spec.remove("parallelism")),
+            _ => {}
+        }
     }
     object
 }

@@ -42,7 +42,17 @@ pub async fn get(call: &Call) -> Result<Response, ApiError> {
         window: Window::of(params)?,
     };
     let limit = params.parsed("limitBytes")?.unwrap_or(usize::MAX);
-    let mut log = logs::read(call.api.clone(), workload.key.clone(), request.clone()).await?;
+    let never_ran = attempt.is_some_and(|attempt| {
+        attempt.ended_at.is_some() && attempt.running_at.is_none() && !attempt.reported.as_ref().is_some_and(has_log)
+    });
+    let mut log =
+        logs::read(call.api.clone(), workload.key.clone(), request.clone()).await.map_err(|error| match error {
+            // Clients would try again, and hide the reason for the failure meanwhile.
+            ApiError::Unavailable(why) if is_pod && never_ran => {
+                ApiError::Malformed(format!("pod {} has not started: {why}", call.name))
+            }
+            other => other,
+        })?;
     if is_pod && request.follow && !params.switch("previous")? {
         let first = request.attempt.unwrap_or(workload.next_attempt());
         log = with_later_attempts(log, call.api.clone(), (workload.key.clone(), workload.uid), first, request);

@@ -365,8 +365,13 @@ fn workload(
     if projection != Projection::Workload {
         let mut metadata = without_server(&object["metadata"]);
         metadata.extend([("name".into(), json!(name)), ("namespace".into(), json!(call.namespace))]);
-        let manifest =
+        let mut manifest =
             json!({"apiVersion": kind.api_version, "kind": kind.name, "metadata": metadata, "spec": own_spec(object)});
+        // Airflow adds this field, which the CRD lacks. Kubernetes drops it, but agents have unknown fields rejected.
+        if let Some(spec) = manifest["spec"].as_object_mut().filter(|_| kind.name == "SparkApplication") {
+            spec.remove("labels");
+        }
+        spark_submit::check_name(&manifest).map_err(|fault| kind.invalid(name, vec![fault]))?;
         return read(&manifest).map_err(|faults| kind.invalid(name, faults));
     }
     let spec = Deserialize::deserialize(&object["spec"]).map_err(|error| kind.invalid_field(name, "spec", error))?;

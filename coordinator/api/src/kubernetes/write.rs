@@ -33,6 +33,7 @@ pub const ROUNDS: u32 = 8;
 
 pub async fn create(call: &Call, body: &RequestBody) -> Result<Response, ApiError> {
     let mut object = Value::from(parse_object(call, body)?);
+    objects::keep_empty_values(call, &mut object);
     if !name_of(&object).is_empty() {
         // The engine takes the repeated creation of an identical configuration object for a success, and it knows
         // nothing of the names of members.
@@ -67,7 +68,8 @@ pub async fn create(call: &Call, body: &RequestBody) -> Result<Response, ApiErro
 }
 
 pub async fn update(call: &Call, body: &RequestBody) -> Result<Response, ApiError> {
-    let object = Value::from(parse_object(call, body)?);
+    let mut object = Value::from(parse_object(call, body)?);
+    objects::keep_empty_values(call, &mut object);
     check_name(call, name_of(&object))?;
     let current = existing(call).await?;
     // Helm relies on it that Kubernetes needs no version for these.

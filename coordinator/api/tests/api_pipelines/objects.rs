@@ -144,7 +144,7 @@ async fn objects_are_listed_in_pages_and_watched() {
     assert_eq!(next().await, "MODIFIED b");
     fleet.delete(&format!("{CONFIG_MAPS}/b")).await;
     assert_eq!(next().await, "DELETED b");
-    assert_eq!(fleet.api.stream(&watch).await.event().await.unwrap()["object"]["code"], 410);
+    assert_eq!(fleet.get(&watch).await["object"]["code"], 410);
 }
 
 #[tokio::test]
@@ -182,6 +182,7 @@ async fn invalid_objects_get_a_remedy() {
         (CONFIG_MAPS, with(plain(), json!({"metadata": {"finalizers": ["a/b"]}})), "only jobs"),
         (SERVICES, with(web(), json!({"spec": {"selector": null}})), "select its pods"),
         (SERVICES, with(web(), json!({"spec": {"ports": [{"port": 0}]}})), "from 1 to 65535"),
+        (SERVICES, with(web(), json!({"spec": {"ports": [{"port": 1}, {"port": 2}]}})), "needs a name"),
         (SERVICES, with(web(), json!({"spec": {"externalIPs": ["192.0.2.1"]}})), "traffic of others"),
     ] {
         let refusal = fleet.send("POST", path, &object).await.failure(422, "Invalid");
@@ -195,4 +196,15 @@ async fn invalid_objects_get_a_remedy() {
     let refused = fleet.send("POST", secrets, &json!({"metadata": {"name": "s"}, "stringData": {"k": "v"}})).await;
     assert!(refused.failure(405, "MethodNotAllowed").contains("HELM_DRIVER=configmap"));
     assert!(fleet.list(secrets).await.is_empty());
+}
+
+#[tokio::test]
+async fn objects_get_the_defaults_of_kubernetes() {
+    let fleet = Fleet::start().await;
+    let mut sent = config_map("a", json!({"empty": null}));
+    sent["binaryData"] = json!({"wrapped": "AAEC\n/w==\n"});
+    let stored = fleet.create(CONFIG_MAPS, &sent).await;
+    assert_eq!([&stored["data"]["empty"], &stored["binaryData"]["wrapped"]], ["", "AAEC/w=="]);
+    let ports = fleet.create(SERVICES, &service("a", json!({"app": "a"}))).await["spec"]["ports"].take();
+    assert_eq!(ports, json!([{"name": "web", "port": 80, "protocol": "TCP", "targetPort": 80}]));
 }

@@ -33,6 +33,8 @@ async fn pod_of_a_job_resembles_its_template_in_each_phase() {
     let failed = fleet.get(&format!("{PODS}/a-0")).await;
     assert_eq!(failed["status"]["phase"], "Failed");
     assert_eq!(failed["status"]["containerStatuses"][0]["state"]["terminated"]["exitCode"], 3);
+    let id = &running["status"]["containerStatuses"][0]["containerID"];
+    assert_eq!(&failed["status"]["containerStatuses"][0]["state"]["terminated"]["containerID"], id);
 }
 
 #[tokio::test]
@@ -176,4 +178,18 @@ async fn member_can_be_deleted_only_after_its_job() {
     assert_eq!(fleet.send("DELETE", &format!("{PODS}/a-0"), &Value::Null).await.code, 405);
     fleet.delete(&format!("{JOBS}/a")).await;
     fleet.delete(&format!("{PODS}/a-0")).await;
+}
+
+#[tokio::test]
+async fn requeued_pod_keeps_its_containers() {
+    let fleet = Fleet::start().await;
+    fleet.create(JOBS, &job()).await;
+    fleet.launch().await;
+    fleet.core.report("default/a", AttemptState::Running).await;
+    fleet.act("a", "hold").await;
+    fleet.core.report("default/a", AttemptState::Stopped).await;
+    fleet.act("a", "release").await;
+    let status = fleet.get(&format!("{PODS}/a-0")).await["status"].take();
+    assert_eq!(status["phase"], "Pending");
+    assert_eq!(status["containerStatuses"][0]["state"], json!({"waiting": {"reason": "ContainerCreating"}}));
 }

@@ -77,3 +77,11 @@ async fn driver_never_runs_without_valid_properties() {
     fleet.delete(&format!("{PODS}/pi-driver")).await;
     assert!(fleet.state().await.objects.is_empty());
 }
+
+#[tokio::test]
+async fn long_name_is_refused_in_the_terms_of_spark() {
+    let fleet = Fleet::start().await;
+    let mut pod = driver();
+    pod["metadata"]["name"] = json!("a".repeat(64));
+    assert!(fleet.send("POST", PODS, &pod).await.failure(422, "Invalid").contains("shorten --name to 39"));
+}

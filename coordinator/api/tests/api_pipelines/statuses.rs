@@ -83,3 +83,13 @@ async fn parallelism_of_zero_stops_a_job_until_it_is_raised() {
     fleet.act("a", "release").await;
     assert_eq!(fleet.get(&path).await["spec"]["parallelism"], 2);
 }
+
+#[tokio::test]
+async fn job_without_parallelism_can_be_stopped_and_resumed() {
+    let fleet = Fleet::start().await;
+    fleet.create(JOBS, &manifest("jobs", "a", json!({}))).await;
+    for count in [0, 1] {
+        fleet.patch(&format!("{JOBS}/a"), json!({"spec": {"parallelism": count}})).await;
+        assert_eq!(fleet.core.place().await, count);
+    }
+}

@@ -20,7 +20,7 @@ use crate::errors::ApiError;
 use crate::paging::{Page, Remainder};
 use crate::sign_in::Session;
 pub use watch::watch;
-pub use write::{decode, put};
+pub use write::{decode, keep_empty_values, put};
 
 /// Returns the refusal of a Secret.
 pub fn no_secrets() -> ApiError {
@@ -50,6 +50,11 @@ fn shown(object: &StoredObject) -> Value {
         // Each copy gets its own address, but `helm --wait` waits until there is one.
         let mut spec = json!({"type": "ClusterIP", "clusterIP": "0.0.0.0"});
         json_patch::merge(&mut spec, &shown["spec"]);
+        for port in spec.get_mut("ports").and_then(Value::as_array_mut).into_iter().flatten() {
+            let mut complete = json!({"protocol": "TCP", "targetPort": port["port"]});
+            json_patch::merge(&mut complete, port);
+            *port = complete;
+        }
         shown["spec"] = spec;
         shown["status"] = json!({"loadBalancer": {}});
     }

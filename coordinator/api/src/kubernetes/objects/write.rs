@@ -13,7 +13,7 @@ use protocol::ids::Uid;
 use protocol::workload::{Companion, CompanionKind, SpecError};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::super::call::Call;
 use super::super::configuration::commit;
@@ -35,9 +35,23 @@ pub fn decode(call: &Call, object: &mut Value) -> Result<(SentMetadata, Vec<Stri
     let mut head = json!({"apiVersion": "v1", "kind": call.kind.name, "metadata": object["metadata"], "spec": {}});
     let decoded = document::decode::<IgnoredAny>(call, &mut head)?;
     object["metadata"] = head["metadata"].take();
+    // Go's decoder ignores line breaks, which `base64` writes.
+    for value in object.get_mut("binaryData").and_then(Value::as_object_mut).into_iter().flat_map(Map::values_mut) {
+        if let Value::String(text) = value {
+            text.retain(|letter| !matches!(letter, '\r' | '\n'));
+        }
+    }
     let mut faults = manifest::companion_problems(object);
-    faults.extend(if call.kind.name == "Service" { service_problem(object) } else { data_problem(object) });
+    if faults.is_empty() {
+        faults.extend(if call.kind.name == "Service" { service_problem(object) } else { data_problem(object) });
+    }
     if faults.is_empty() { Ok(decoded) } else { Err(call.kind.invalid(name_of(object), faults)) }
+}
+
+/// Keeps the keys of a whole ConfigMap whose values are null, as Kubernetes does. Templates write them for empty texts.
+pub fn keep_empty_values(call: &Call, object: &mut Value) {
+    let data = object.get_mut("data").filter(|_| call.kind.name == "ConfigMap").and_then(Value::as_object_mut);
+    data.into_iter().flat_map(Map::values_mut).filter(|value| value.is_null()).for_each(|value| *value = json!(""));
 }
 
 fn fault(field: impl ToString, problem: impl ToString) -> Option<SpecError> {
@@ -75,6 +89,8 @@ fn service_problem(service: &Value) -> Option<SpecError> {
         fault("spec.selector", "it is missing, so no job would get the Service: select its pods")
     } else if ports.is_empty() && spec["clusterIP"] != "None" {
         fault("spec.ports", "Required value: list them, or write clusterIP: None")
+    } else if let Some(index) = ports.iter().position(|port| ports.len() > 1 && port["name"].is_null()) {
+        fault(format!("spec.ports[{index}].name"), "Required value: each of several ports needs a name")
     } else {
         fault(format!("spec.ports[{}].port", ports.iter().position(is_invalid)?), "write a number from 1 to 65535")
     }

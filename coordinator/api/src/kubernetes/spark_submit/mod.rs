@@ -12,7 +12,7 @@ use coordinator::handle::Consistency;
 use engine::State;
 use engine::commands::Command;
 use engine::state::Workload;
-use protocol::ids::Uid;
+use protocol::ids::{MAX_NAME, Uid};
 use protocol::workload::{
     Companion, CompanionKind, DEFAULT_REQUESTS_ANNOTATION, NativeManifest, SPARK_CONF_VOLUME, SPARK_SUBMIT_ANNOTATION,
     SpecError, WorkloadSpec,
@@ -21,6 +21,7 @@ use serde_json::{Value, json};
 
 use super::call::Call;
 use super::document::parse_yaml;
+use super::object::name_of;
 use crate::errors::ApiError;
 use crate::objects::without_status;
 use crate::workloads::{admit, ignore_state, submit};
@@ -31,6 +32,8 @@ const TEMPLATE_VOLUME: &str = "pod-template-volume";
 const TEMPLATE_KEY: &str = "podspec-configmap-key";
 /// Spark's number of executors if no property has it. The operator's is 1.
 const DEFAULT_EXECUTORS: &str = "2";
+/// The length of what Spark adds to the name of an application for its driver.
+const GENERATED_SUFFIX: usize = 24;
 
 type Properties = BTreeMap<String, String>;
 
@@ -63,6 +66,18 @@ pub async fn complete(call: &Call, uid: Uid) -> Result<Vec<String>, ApiError> {
     let command = Command::CompleteDriver { key, uid, application: Arc::new(entry.workload.spec) };
     submit(&call.api, call.dry_run, &command, ignore_state).await?;
     Ok(entry.warnings)
+}
+
+/// Checks the length of a driver's name, which its user has not written.
+pub fn check_name(pod: &Value) -> Result<(), SpecError> {
+    if pod["metadata"]["labels"]["spark-role"] != "driver" || name_of(pod).len() <= MAX_NAME {
+        return Ok(());
+    }
+    let problem = format!(
+        "it has more than {MAX_NAME} characters: shorten --name to {}, or set spark.kubernetes.driver.pod.name",
+        MAX_NAME - GENERATED_SUFFIX
+    );
+    Err(SpecError { field: "metadata.name".into(), problem })
 }
 
 /// Names a field of the application as the user of `spark-submit` knows it.

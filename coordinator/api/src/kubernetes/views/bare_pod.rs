@@ -32,7 +32,7 @@ pub(super) fn object(copy: &WorkloadCopy) -> Option<Value> {
     };
     if !is_reported(workload, &pod["status"]) {
         let mut status = match workload.phase {
-            Phase::Queued => pod_status::queued(copy),
+            Phase::Queued => pod_status::queued(copy, &pod),
             _ => pod_status::placed(workload, workload.attempts.last(), None, &pod),
         };
         for field in ["message", "observedGeneration", "tidewater"] {

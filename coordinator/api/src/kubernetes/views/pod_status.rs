@@ -14,13 +14,22 @@ use crate::objects::WorkloadCopy;
 const UNKNOWN_END: (&str, i32) = ("ContainerStatusUnknown", 137);
 const SUCCESS: (&str, i32) = ("Completed", 0);
 
-/// Returns the status of a pod that waits in the queue. It has no containers yet, as one that is not scheduled.
-pub(super) fn queued(copy: &WorkloadCopy) -> Value {
+/// Returns the status of a pod that waits in the queue. A new one has no containers, as one that is not scheduled.
+pub(super) fn queued(copy: &WorkloadCopy, pod: &Value) -> Value {
     let reason = if copy.workload.spec.hold { "SchedulingGated" } else { "Unschedulable" };
     let since = timestamp(copy.workload.queued_since());
     let message = copy.status().message;
     let condition = json!({"type": "PodScheduled", "status": "False", "reason": reason, "message": message, "lastTransitionTime": since});
-    json!({"phase": "Pending", "conditions": [condition]})
+    // Dagster fails if the containers that it has seen disappear.
+    let mut status = match copy.workload.attempts.last() {
+        Some(last) => {
+            let restarting = Attempt { running_at: None, ended_at: None, ..last.clone() };
+            placed(&copy.workload, Some(&restarting), None, pod)
+        }
+        None => json!({"phase": "Pending"}),
+    };
+    status["conditions"] = json!([condition]);
+    status
 }
 
 /// Returns the status of an attempt's pod. `end` is set if that has its own outcome.
@@ -44,10 +53,14 @@ pub(super) fn placed(workload: &Workload, attempt: Option<&Attempt>, end: Option
         None => json!({"waiting": {"reason": "ContainerCreating"}}),
     };
     let number = attempt.map_or(0, |attempt| attempt.number.0);
-    let status = |container: &Value, state: Value| {
+    let status = |container: &Value, mut state: Value| {
         let name = container["name"].as_str().unwrap_or_default();
         let uid = pod["metadata"]["uid"].as_str().unwrap_or_default();
         let id = (attempt.is_some() && phase != "Pending").then(|| format!("tidewater://{uid}-{number}-{name}"));
+        // stern reads it there, and skips a container without one.
+        if let (Some(ended), Some(id)) = (state.get_mut("terminated"), &id) {
+            ended["containerID"] = json!(id);
+        }
         json!({
             "name": name, "image": container["image"].as_str().unwrap_or_default(), "imageID": "", "containerID": id,
             "ready": phase == "Running", "started": state.get("running").is_some(), "state": state,

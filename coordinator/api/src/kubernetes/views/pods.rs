@@ -81,17 +81,19 @@ fn of_members(copy: &WorkloadCopy, name: Option<&str>, first: u32) -> Vec<Value>
         return vec![];
     }
     let templates = Templates::of(&workload.spec);
-    let queued = is_queued.then(|| pod_status::queued(copy));
     let of_groups = members.chunk_by(|one, next| one.group == next.group).flat_map(|members| {
-        let sample = sample(workload, attempt, members[0].group, templates.pod_spec(members[0].group, members[0].each));
+        let pod_spec = templates.pod_spec(members[0].group, members[0].each);
+        let mut sample = sample(workload, attempt, members[0].group, pod_spec);
+        if is_queued {
+            sample["status"] = pod_status::queued(copy, &sample);
+        }
         members.iter().map(move |member| (member, sample.clone()))
     });
     let pods = of_groups.map(|(member, mut pod)| {
         identify(&mut pod, workload, attempt, member, name);
-        pod["status"] = match &queued {
-            Some(status) if member.end.is_none() => status.clone(),
-            _ => pod_status::placed(workload, workload.attempts.last(), member.end, &pod),
-        };
+        if !is_queued || member.end.is_some() {
+            pod["status"] = pod_status::placed(workload, workload.attempts.last(), member.end, &pod);
+        }
         remove_nulls(&mut pod);
         pod
     });

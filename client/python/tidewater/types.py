@@ -8,6 +8,7 @@ class WorkloadMetadata(TypedDict, total=False):
     annotations: dict[str, str]
     creationTimestamp: str
     deletionTimestamp: str
+    finalizers: list[str]
     generateName: str
     generation: int
     labels: dict[str, str]
@@ -83,6 +84,16 @@ class WorkloadSpecRayHead(TypedDict, total=False):
     memory: int | float | str
 
 
+class WorkloadSpecRayJob(TypedDict, total=False):
+    entrypointCpu: int | float | str
+    entrypointGpus: int | float | str
+    entrypointMemory: int | float | str
+    entrypointResources: str
+    metadata: dict[str, str]
+    runtimeEnv: str
+    submissionId: str
+
+
 class WorkloadSpecRayWorker(TypedDict, total=False):
     count: int
     cpu: int | float | str
@@ -98,6 +109,7 @@ class WorkloadSpecRay(TypedDict, total=False):
     entrypoint: str
     head: WorkloadSpecRayHead
     image: str
+    job: WorkloadSpecRayJob
     workers: list[WorkloadSpecRayWorker]
 
 

@@ -7,11 +7,11 @@ log, so its pod can be replaced. KubeRay reads the job's status itself. It needs
 
 from __future__ import annotations
 
+import contextlib
 import http.client
 import json
 import os
 import sys
-import threading
 import time
 import urllib.error
 import urllib.request
@@ -32,11 +32,11 @@ JOB_ID = os.environ["RAY_JOB_SUBMISSION_ID"]
 OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
-def send(method: str, path: str, body: Any = None, headers: dict[str, str] | None = None, wait: bool = False) -> Any:
-    request = urllib.request.Request(ADDRESS + path, body, headers or {}, method=method)
+def send(method: str, url: str, body: Any = None, headers: dict[str, str] | None = None) -> Any:
+    request = urllib.request.Request(url, body, headers or {}, method=method)
     if "RAY_AUTH_TOKEN" in os.environ:
         request.add_header("Authorization", "Bearer " + os.environ["RAY_AUTH_TOKEN"])
-    return OPENER.open(request, timeout=None if wait else REQUEST_TIMEOUT_S)
+    return OPENER.open(request, timeout=REQUEST_TIMEOUT_S)
 
 
 def patiently(step: Callable[[], Any], seconds: float = PATIENCE_S) -> Any:
@@ -53,7 +53,7 @@ def patiently(step: Callable[[], Any], seconds: float = PATIENCE_S) -> Any:
 def details() -> Any:
     """Returns None if Ray does not know the job."""
     try:
-        with send("GET", "/api/jobs/" + JOB_ID) as response:
+        with send("GET", f"{ADDRESS}/api/jobs/{JOB_ID}") as response:
             return json.load(response)
     except urllib.error.HTTPError as error:
         if error.code == 404:
@@ -69,10 +69,11 @@ def submit(job: dict[str, Any]) -> None:
         if not os.path.isfile(path):
             sys.exit(f"the runtime environment uses gcs://{name}, but spec.code has no such file")
         with open(path, "rb") as file:
-            send("PUT", "/api/packages/gcs/" + name, file, {"Content-Length": str(os.path.getsize(path))}).close()
+            length = {"Content-Length": str(os.path.getsize(path))}
+            send("PUT", f"{ADDRESS}/api/packages/gcs/{name}", file, length).close()
     body = json.dumps({**job["request"], "submission_id": JOB_ID}).encode()
     try:
-        send("POST", "/api/jobs/", body, {"Content-Type": "application/json"}).close()
+        send("POST", f"{ADDRESS}/api/jobs/", body, {"Content-Type": "application/json"}).close()
     except urllib.error.HTTPError as error:
         # An earlier request may have arrived meanwhile.
         if error.code == 400 and details() is None:
@@ -81,49 +82,32 @@ def submit(job: dict[str, Any]) -> None:
 
 
 class Log:
-    """Prints each byte of the driver's log once. The state API sends bytes, while the job API must decode them."""
+    """Prints each byte of the driver's log once, from the files that the dashboard agent of its node serves.
+
+    The job API fails on a log that is not UTF-8, and the state API of Ray 2.52 on a cluster that requires a token.
+    """
 
     def __init__(self) -> None:
-        self.node: str | None = None
+        self.agent: str | None = None
         self.printed = 0
-        self.lock = threading.Lock()
 
-    def copy(self, follow: bool) -> None:
-        kind = "stream" if follow else "file"
-        position = 0
-        path = f"/api/v0/logs/{kind}?node_id={self.node}&filename=job-driver-{JOB_ID}.log&lines=-1"
-        with send("GET", path, wait=follow) as response:
-            while piece := response.read1(1 << 16):
-                with self.lock:
-                    new = piece[self.printed - position :]
-                    sys.stdout.buffer.write(new)
+    def copy(self) -> None:
+        url = f"{self.agent}/logs/job-driver-{JOB_ID}.log"
+        try:
+            with send("GET", url, headers={"Range": f"bytes={self.printed}-"}) as response:
+                while piece := response.read1(1 << 16):
+                    sys.stdout.buffer.write(piece)
                     sys.stdout.buffer.flush()
-                    self.printed += len(new)
-                position += len(piece)
+                    self.printed += len(piece)
+        except urllib.error.HTTPError as error:
+            if error.code != http.HTTPStatus.REQUESTED_RANGE_NOT_SATISFIABLE:
+                raise
 
-    def follow(self) -> None:
-        while True:
-            try:
-                self.copy(follow=True)
-            except TRANSIENT:
-                # The log exists only once the driver has started.
-                pass
-            time.sleep(POLL_S)
-
-    def finish(self, message: str | None) -> None:
-        """Prints the rest of the log, or Ray's message if the driver never started."""
-        problem = None
-        if self.node:
-            try:
-                patiently(lambda: self.copy(follow=False), LOG_PATIENCE_S)
-            except TRANSIENT as error:
-                problem = f"\n[the rest of the log could not be read: {error}]"
-        else:
-            problem = message
-        # It is never released, so that the other thread is not writing while the interpreter ends.
-        self.lock.acquire()
-        if problem:
-            print(problem)
+    def finish(self) -> None:
+        try:
+            patiently(self.copy, LOG_PATIENCE_S)
+        except TRANSIENT as error:
+            print(f"\n[the rest of the log could not be read: {error}]")
 
 
 def main() -> None:
@@ -132,14 +116,17 @@ def main() -> None:
     patiently(lambda: submit(job))
     log = Log()
     while (info := patiently(details)) is not None:
-        if log.node is None and info.get("driver_node_id"):
-            log.node = info["driver_node_id"]
-            threading.Thread(target=log.follow, daemon=True).start()
+        log.agent = info.get("driver_agent_http_address")
         if info["status"] in ("SUCCEEDED", "FAILED", "STOPPED"):
-            return log.finish(info.get("message"))
+            # Without a driver, only Ray's message says what happened.
+            return log.finish() if log.agent else print(info.get("message") or "")
+        if log.agent:
+            # The next round continues where this one ended.
+            with contextlib.suppress(*TRANSIENT):
+                log.copy()
         time.sleep(POLL_S)
     # A failure would make the next submitter start the job a second time. KubeRay notices that it is gone.
-    log.finish("Ray's head has lost the job")
+    print("\n[Ray's head has lost the job]")
 
 
 main()

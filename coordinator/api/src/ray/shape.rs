@@ -138,11 +138,6 @@ impl Shape {
         if workers.is_empty() && wants_gpus {
             return Err(ApiError::Malformed("only workers have GPUs: set workers to at least 1".into()));
         }
-        if workers.is_empty() && (self.cpu.is_some() || self.memory.is_some()) {
-            return Err(ApiError::Malformed(
-                "cpu and memory are those of workers: use head-cpu and head-memory".into(),
-            ));
-        }
         // Ray counts whole cores and devices.
         let whole = |thousandths: u64| thousandths.div_ceil(1_000).saturating_mul(1_000);
         let nodes = workers.iter().map(|each| (each.cpu, each.memory, each.gpus));

@@ -124,7 +124,6 @@ async fn invalid_submission_gets_one_line() {
     refused(&site.post("/ray/default/workers=0,gpus=1", &with_gpu).await, 400, "only workers have GPUs");
     let plain = json!({"entrypoint": "x"});
     refused(&site.post("/ray/default/workers=0,gpu=H100", &plain).await, 400, "only workers have GPUs");
-    refused(&site.post("/ray/default/workers=0,cpu=16", &plain).await, 400, "are those of workers");
     refused(&site.post("/ray/default/workers=0-4", &plain).await, 400, "begin at 1");
     let with_resource = json!({"entrypoint": "x", "entrypoint_resources": {"a b": 1}});
     refused(&site.post("", &with_resource).await, 400, "no node would have");

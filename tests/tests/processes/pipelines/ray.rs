@@ -95,10 +95,14 @@ const FAIL: &str = r#"
 code=0
 said=$(ray job submit --address "$LEADER$PREFIX" --submission-id failing --working-dir app \
   --metadata-json '{"tidewater.dev/workers": "0"}' -- python3 job.py fail 2>&1) || code=$?
-has "$said" 'already exists, skipping upload' && has "$said" 'giving up' && has "$said" "Job 'failing' failed"
+has "$said" 'already exists, skipping upload'
+has "$said" 'giving up'
+has "$said" "Job 'failing' failed"
 same $code 1
 listed=$(ray job list --address "$LEADER")
-has "$listed" driver_exit_code=3 && has "$listed" "submission_id='My_Job'" && [[ $listed != *blocker* ]]
+has "$listed" driver_exit_code=3
+has "$listed" "submission_id='My_Job'"
+[[ $listed != *blocker* ]]
 has "$(ray job logs --address "$LEADER" My_Job)" 'sums [328350, 328350]'
 ray job delete --address "$LEADER" failing
 fails 1 'does not exist' ray job status --address "$LEADER" failing

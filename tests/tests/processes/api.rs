@@ -24,7 +24,8 @@ pub struct Api {
 impl Api {
     /// Makes a client for coordinators at these addresses.
     pub fn new(urls: Vec<String>) -> anyhow::Result<Self> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        // Its thread notices between requests that the server has closed an idle connection.
+        let runtime = crate::planes::runtime()?;
         let client = access::client::plain().timeout(Duration::from_secs(10)).build()?;
         Ok(Self { urls, answered: 0.into(), client, runtime })
     }

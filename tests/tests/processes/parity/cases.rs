@@ -105,6 +105,8 @@ fn lifetimes() -> Vec<Case> {
             .succeed([0, 2]),
         Case::new("expires").spec(json!({"ttlSecondsAfterFinished": 2})).then([Exit(0, 0), Expire]),
         Case::new("deadline").spec(json!({"activeDeadlineSeconds": 20, "backoffLimit": 3})),
+        // The coordinator notices this deadline, usually before the cluster has a Job.
+        Case::new("early-deadline").spec(json!({"activeDeadlineSeconds": 1, "backoffLimit": 3})),
     ]
 }
 

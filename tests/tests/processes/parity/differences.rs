@@ -65,8 +65,9 @@ impl Difference {
                 let conditions = result.get("conditions")?.to_string();
                 let ran_to_the_end =
                     conditions.contains(" CompletionsReached") || conditions.contains(" FailedIndexes");
+                let least = u64::from(conditions.contains("Failed=True"));
                 (!ran_to_the_end && stopped <= count(&case.job["spec"], "parallelism").max(1))
-                    .then(|| json!({"failed": failures.counted}))
+                    .then(|| json!({"failed": failures.counted.max(least)}))
             }
         }
     }

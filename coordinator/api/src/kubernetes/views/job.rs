@@ -75,7 +75,7 @@ fn progress(workload: &Workload) -> JobProgress {
     let reported = workload.job_progress();
     let mut progress = JobProgress { failed: failures(workload, reported.as_ref()), ..reported.unwrap_or_default() };
     // Dagster ignores conditions, and waits until a pod has succeeded or failed.
-    if workload.phase.is_terminal() && workload.phase != Phase::Succeeded && workload.job_verdict().is_none() {
+    if workload.phase.is_terminal() && workload.phase != Phase::Succeeded {
         progress.failed = progress.failed.max(1);
     }
     if workload.phase == Phase::Succeeded && progress.succeeded == 0 {

@@ -2,7 +2,7 @@
 //! address and from the job's metadata.
 
 use std::collections::BTreeMap;
-use std::fmt::Display;
+use std::error::Error;
 use std::str::FromStr;
 
 use protocol::ids::GroupName;
@@ -18,6 +18,8 @@ use crate::errors::ApiError;
 const PREFIX: &str = "tidewater.dev/";
 const KEYS: &str =
     "workers, cpu, memory, gpus, gpu, head-cpu, head-memory, image, pool, priority, preemptible, retries, time-limit";
+/// Begins the resource by which Ray names a node's GPU model.
+const ACCELERATOR: &str = "accelerator_type:";
 /// The longest value of a setting, in bytes.
 const MAX_VALUE: usize = 512;
 const DEFAULT_HEAD: HeadSpec = HeadSpec { cpu: Cpu(1_000), memory: Memory(4_096) };
@@ -47,18 +49,20 @@ pub(super) struct Shape {
 enum BadSetting {
     #[error("this setting is unknown: write one of {KEYS}")]
     Unknown,
-    #[error("its value must have between 1 and {MAX_VALUE} bytes")]
-    Length,
-    #[error("{0}")]
-    Value(String),
+    #[error("its value may have at most {MAX_VALUE} bytes")]
+    TooLong,
+    #[error("write {0}")]
+    Expected(&'static str),
+    #[error(transparent)]
+    Invalid(Box<dyn Error>),
 }
 
-fn parse<T: FromStr<Err: Display>>(value: &str) -> Result<T, BadSetting> {
-    value.parse().map_err(|error: T::Err| BadSetting::Value(error.to_string()))
+fn parse<T: FromStr<Err: Into<Box<dyn Error>>>>(value: &str) -> Result<T, BadSetting> {
+    value.parse().map_err(|error: T::Err| BadSetting::Invalid(error.into()))
 }
 
-fn parse_as<T: FromStr>(value: &str, expected: &str) -> Result<T, BadSetting> {
-    value.parse().map_err(|_| BadSetting::Value(format!("write {expected}")))
+fn parse_as<T: FromStr>(value: &str, expected: &'static str) -> Result<T, BadSetting> {
+    value.parse().map_err(|_| BadSetting::Expected(expected))
 }
 
 impl Shape {
@@ -70,6 +74,10 @@ impl Shape {
             let refused = |bad| ApiError::Malformed(format!("{} in the address: {bad}", quoted(setting)));
             shape.set(key, value).map_err(refused)?;
         }
+        // One job may do without the workers that a shared address describes.
+        if metadata.get(&format!("{PREFIX}workers")).is_some_and(|count| count == "0") {
+            shape = Self { cpu: None, memory: None, gpus: None, models: vec![], ..shape };
+        }
         for (full_key, value) in metadata {
             let Some(key) = full_key.strip_prefix(PREFIX) else { continue };
             let refused = |bad| ApiError::Malformed(format!("metadata[{}]: {bad}", quoted(full_key)));
@@ -79,11 +87,8 @@ impl Shape {
     }
 
     fn set(&mut self, key: &str, value: &str) -> Result<(), BadSetting> {
-        if !KEYS.split(", ").any(|known| known == key) {
-            return Err(BadSetting::Unknown);
-        }
-        if value.is_empty() || value.len() > MAX_VALUE {
-            return Err(BadSetting::Length);
+        if value.len() > MAX_VALUE {
+            return Err(BadSetting::TooLong);
         }
         match key {
             "workers" => {
@@ -91,7 +96,7 @@ impl Shape {
                 let expected = "a number such as 4, or a range such as 2-8";
                 let (min, max) = (parse_as(min, expected)?, parse_as(max, expected)?);
                 if min == 0 && max > 0 {
-                    return Err(BadSetting::Value("a range must begin at 1 or more".into()));
+                    return Err(BadSetting::Expected("a range that begins at 1 or more"));
                 }
                 self.workers = Some((min, max));
             }
@@ -101,6 +106,7 @@ impl Shape {
             "gpu" => self.models = value.split(['+', ',']).map(parse).collect::<Result<_, _>>()?,
             "head-cpu" => self.head_cpu = Some(parse(value)?),
             "head-memory" => self.head_memory = Some(parse(value)?),
+            "image" if value.is_empty() => return Err(BadSetting::Expected("the name of an image")),
             "image" => self.image = Some(value.to_owned()),
             "pool" => self.pool = Some(parse(value)?),
             "priority" => self.priority = parse_as(value, "a whole number")?,
@@ -137,6 +143,16 @@ impl Shape {
         let workers = Vec::from_iter(((min, max) != (0, 0)).then_some(workers));
         if workers.is_empty() && wants_gpus {
             return Err(ApiError::Malformed("only workers have GPUs: set workers to at least 1".into()));
+        }
+        if workers.is_empty() && (self.cpu.is_some() || self.memory.is_some()) {
+            let problem = "cpu and memory are the size of a worker, and there is none: set head-cpu and head-memory";
+            return Err(ApiError::Malformed(problem.into()));
+        }
+        // Ray would hold the gang for a quarter of an hour, and then fail.
+        let accelerator = job.resources().into_iter().map(|(name, _)| name).find(|name| name.starts_with(ACCELERATOR));
+        if let Some(name) = accelerator.filter(|_| workers.iter().all(|each| each.gpus.0 == 0)) {
+            let problem = format!("entrypoint_resources: only workers with GPUs have {}: set gpu", quoted(&name));
+            return Err(ApiError::Malformed(problem));
         }
         // Ray counts whole cores and devices.
         let whole = |thousandths: u64| thousandths.div_ceil(1_000).saturating_mul(1_000);

@@ -31,6 +31,14 @@ async fn metadata_overrides_the_shape_of_the_address() {
 }
 
 #[tokio::test]
+async fn job_can_do_without_the_workers_of_its_address() {
+    let site = Site::start().await;
+    let body = json!({"entrypoint": "x", "submission_id": "job", "metadata": {"tidewater.dev/workers": "0"}});
+    ok(&site.post("/ray/default/workers=4,cpu=8,gpu=H100", &body).await);
+    assert_eq!(site.spec("job").await["ray"]["workers"], json!([]));
+}
+
+#[tokio::test]
 async fn default_worker_fits_the_entrypoint() {
     let site = Site::start().await;
     let fields = json!({
@@ -108,6 +116,8 @@ async fn invalid_submission_gets_one_line() {
         ("metadata", setting("workers", "100001"), 422, "at most 100000"),
         ("metadata", setting("cpu", "0"), 422, "at least 1m"),
         ("metadata", setting("memory", "lots"), 400, "16Gi"),
+        ("metadata", setting("image", ""), 400, "the name of an image"),
+        ("metadata", setting("gpu", ""), 400, "tidewater.dev/gpu"),
         ("metadata", setting("image", &"x".repeat(513)), 400, "512 bytes"),
         ("entrypoint_num_cpus", json!(-1), 400, "from 0 to"),
         ("entrypoint_num_gpus", json!(1e300), 400, "from 0 to"),
@@ -124,7 +134,10 @@ async fn invalid_submission_gets_one_line() {
     refused(&site.post("/ray/default/workers=0,gpus=1", &with_gpu).await, 400, "only workers have GPUs");
     let plain = json!({"entrypoint": "x"});
     refused(&site.post("/ray/default/workers=0,gpu=H100", &plain).await, 400, "only workers have GPUs");
-    refused(&site.post("/ray/default/workers=0-4", &plain).await, 400, "begin at 1");
+    refused(&site.post("/ray/default/workers=0-4", &plain).await, 400, "begins at 1");
+    refused(&site.post("/ray/default/workers=0,memory=64Gi", &plain).await, 400, "set head-cpu and head-memory");
+    let with_model = json!({"entrypoint": "x", "entrypoint_resources": {"accelerator_type:H100": 0.001}});
+    refused(&site.post("", &with_model).await, 400, "only workers with GPUs have");
     let with_resource = json!({"entrypoint": "x", "entrypoint_resources": {"a b": 1}});
     refused(&site.post("", &with_resource).await, 400, "no node would have");
     assert!(site.api.get("/team-a/api/version").await.failure(400, "BadRequest").contains("/ray/NAMESPACE"));

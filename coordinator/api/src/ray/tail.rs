@@ -28,7 +28,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The longest pause before the log of a live attempt is read again.
 const MAX_PAUSE: Duration = Duration::from_secs(8);
 /// How long a job is queued before its client is told why.
-const EXPLAIN_AFTER: Duration = Duration::from_secs(2);
+const EXPLAIN_QUEUED_AFTER: Duration = Duration::from_secs(2);
+/// The same for its start, which always takes some seconds.
+const EXPLAIN_START_AFTER: Duration = Duration::from_secs(10);
 /// How long the log of an ended attempt is tried, in multiples of the API's time limit, if its agent is not connected.
 const RECONNECT_PATIENCE: u32 = 6;
 
@@ -71,11 +73,12 @@ struct Tail {
     _permit: OwnedSemaphorePermit,
 }
 
-/// A job's time in the queue.
+/// A job's time in a phase that has no log.
 #[derive(Clone, Copy)]
-enum Wait {
-    Since(Instant),
-    Explained,
+struct Wait {
+    phase: Phase,
+    /// When its client is told why it waits, unless that has been done.
+    explain_at: Option<Instant>,
 }
 
 /// The progress in the log of one attempt.
@@ -145,9 +148,10 @@ impl Tail {
     /// Opens the next log, or waits for a moment. Returns a message that may be empty, or `None` at the end.
     async fn advance(&mut self) -> Result<Option<String>, Deleted> {
         let source = match self.look().await? {
+            (phase, Some(source)) if source.query.follow && !source.has_run => return Ok(Some(self.wait(phase).await)),
             (_, Some(source)) => source,
             (phase, None) if phase.is_terminal() => return Ok(Some(self.text.finish()).filter(|rest| !rest.is_empty())),
-            (_, None) => return Ok(Some(self.wait_in_queue().await)),
+            (phase, None) => return Ok(Some(self.wait(phase).await)),
         };
         self.wait = None;
         let number = source.query.attempt.number;
@@ -165,13 +169,16 @@ impl Tail {
         Ok(Some(String::new()))
     }
 
-    async fn wait_in_queue(&mut self) -> String {
-        if let Wait::Since(since) = *self.wait.get_or_insert_with(|| Wait::Since(Instant::now()))
-            && since.elapsed() >= EXPLAIN_AFTER
+    /// Waits for a moment. Returns the reason once in each phase that lasts, and otherwise an empty message.
+    async fn wait(&mut self, phase: Phase) -> String {
+        let delay = if phase == Phase::Queued { EXPLAIN_QUEUED_AFTER } else { EXPLAIN_START_AFTER };
+        let current = self.wait.filter(|wait| wait.phase == phase);
+        let wait = *self.wait.insert(current.unwrap_or(Wait { phase, explain_at: Some(Instant::now() + delay) }));
+        if wait.explain_at.is_some_and(|at| at <= Instant::now())
             && let Ok(Some(copy)) = Box::pin(look_up(&self.api, self.key.clone(), Consistency::Stale)).await
-            && copy.workload.phase == Phase::Queued
+            && copy.workload.phase == phase
         {
-            self.wait = Some(Wait::Explained);
+            self.wait = Some(Wait { phase, explain_at: None });
             return self.text.note(&format!("the job waits as workload {}: {}", self.key, copy.status().message));
         }
         sleep(POLL_INTERVAL).await;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures_util::StreamExt;
+use futures_util::{SinkExt, StreamExt};
 use tokio::net::TcpStream;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::{Error, Message};
@@ -112,6 +112,25 @@ async fn tail_stays_open_in_the_queue_and_between_attempts() {
     let expected = "work\n[tidewater] the job starts again, as attempt 2\nwork";
     let lines = Vec::from_iter(tail.text.lines().filter(|line| !line.contains("the job waits")));
     assert_eq!((lines.join("\n").as_str(), site.log("job").await.as_str()), (expected, expected));
+}
+
+#[tokio::test]
+async fn tail_explains_a_slow_start() {
+    let site = Site::start().await;
+    site.submit("job", json!({})).await;
+    assert_eq!(site.core.place().await, 1);
+    let mut tail = Tail::open(&site, "job").await.unwrap();
+    tail.until("[tidewater] the job waits as workload default/job: ").await;
+    assert!(tail.text.contains("east"), "{}", tail.text);
+}
+
+#[tokio::test]
+async fn large_message_of_a_client_ends_its_tail() {
+    let site = Site::start().await;
+    site.submit("job", json!({})).await;
+    let mut tail = Tail::open(&site, "job").await.unwrap();
+    tail.socket.send(Message::text("x".repeat(4097))).await.unwrap();
+    assert_eq!(tail.end().await, End::BrokenOff);
 }
 
 #[tokio::test]

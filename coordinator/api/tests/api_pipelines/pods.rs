@@ -161,7 +161,7 @@ async fn followed_log_continues_with_the_next_attempt() {
 }
 
 #[tokio::test]
-async fn job_that_is_cancelled_in_the_queue_has_a_failed_pod() {
+async fn cancelling_a_queued_job_fails_its_pod() {
     let fleet = Fleet::start().await;
     fleet.create(JOBS, &job()).await;
     fleet.act("a", "cancel").await;

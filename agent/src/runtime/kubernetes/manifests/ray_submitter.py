@@ -7,7 +7,6 @@ log, so its pod can be replaced. KubeRay reads the job's status itself. It needs
 
 from __future__ import annotations
 
-import contextlib
 import http.client
 import json
 import os
@@ -90,6 +89,8 @@ class Log:
     def __init__(self) -> None:
         self.agent: str | None = None
         self.printed = 0
+        self.failing_since: float | None = None
+        self.has_warned = False
 
     def copy(self) -> None:
         url = f"{self.agent}/logs/job-driver-{JOB_ID}.log"
@@ -102,6 +103,19 @@ class Log:
         except urllib.error.HTTPError as error:
             if error.code != http.HTTPStatus.REQUESTED_RANGE_NOT_SATISFIABLE:
                 raise
+
+    def follow(self) -> None:
+        """Continues where the last call ended. A lasting error is printed once, because the job would seem silent."""
+        try:
+            self.copy()
+            self.failing_since = None
+        except TRANSIENT as error:
+            self.failing_since = self.failing_since or time.monotonic()
+            # The file appears only once the runtime environment is ready.
+            is_missing = isinstance(error, urllib.error.HTTPError) and error.code == http.HTTPStatus.NOT_FOUND
+            if not self.has_warned and not is_missing and time.monotonic() - self.failing_since > LOG_PATIENCE_S:
+                self.has_warned = True
+                print(f"\n[the log can't be read at the moment: {error}]", flush=True)
 
     def finish(self) -> None:
         try:
@@ -121,9 +135,7 @@ def main() -> None:
             # Without a driver, only Ray's message says what happened.
             return log.finish() if log.agent else print(info.get("message") or "")
         if log.agent:
-            # The next round continues where this one ended.
-            with contextlib.suppress(*TRANSIENT):
-                log.copy()
+            log.follow()
         time.sleep(POLL_S)
     # A failure would make the next submitter start the job a second time. KubeRay notices that it is gone.
     print("\n[Ray's head has lost the job]")

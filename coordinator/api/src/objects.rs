@@ -155,6 +155,11 @@ impl WorkloadCopy {
             kind: workload.spec.defined_kind().map(|kind| kind.kind.clone()),
             serving: workload.live_attempt().filter(|_| workload.spec.is_serving()).map(|live| serving(workload, live)),
         };
+        if workload.delete_requested && workload.has_finalizers() {
+            let names = workload.metadata.iter().flat_map(|client| &client.finalizers).take(3);
+            let names = names.map(String::as_str).collect::<Vec<_>>().join(", ");
+            status.message += &format!("; its deletion waits for the removal of finalizers: {names}");
+        }
         if let Some(veil) = &self.veil {
             let stops =
                 status.attempts.iter_mut().flat_map(|attempt| &mut attempt.stop).map(|stop| &mut stop.requested_by);

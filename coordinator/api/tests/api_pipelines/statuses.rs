@@ -33,6 +33,8 @@ async fn finalizer_keeps_the_record_but_no_resources() {
     assert!(workload.phase == Phase::Cancelled && workload.live_attempt().is_none());
     assert!(state.to_archive(state.now.plus(3_600_000), 0).is_empty() && workload.expires_at().is_none());
     assert!(fleet.get(&path).await["metadata"]["deletionTimestamp"].is_string());
+    let message = fleet.get(&format!("{WORKLOADS}/a")).await["status"]["message"].to_string();
+    assert!(message.contains("its deletion waits for the removal of finalizers: a.example/one"), "{message}");
 
     let added = merge(&fleet.api, &path, &finalizers(&["a.example/one", "a.example/new"])).await;
     assert!(added.failure(422, "Invalid").contains("no new finalizers"));

@@ -79,7 +79,7 @@ async fn attempts_get_the_services_that_select_them() {
 }
 
 #[tokio::test]
-async fn objects_above_the_limit_of_a_job_are_never_replaced_silently() {
+async fn oversized_objects_fail_their_job() {
     let fleet = Fleet::start().await;
     fleet.create(JOBS, &job_with_code("a")).await;
     fleet.create(CONFIG_MAPS, &config_map("code", json!({"a": "x".repeat(300 << 10)}))).await;
@@ -89,7 +89,20 @@ async fn objects_above_the_limit_of_a_job_are_never_replaced_silently() {
 }
 
 #[tokio::test]
-async fn full_namespace_refuses_more_objects() {
+async fn train_job_gets_the_config_map_of_its_runtime() {
+    let fleet = Fleet::start().await;
+    let mut runtime = native("clustertrainingruntimes", "torch");
+    let pod = runtime.pointer_mut("/spec/template/spec/replicatedJobs/0/template/spec/template/spec").unwrap();
+    pod["volumes"] = json!([{"name": "code", "configMap": {"name": "code"}}]);
+    let group = "/apis/trainer.kubeflow.org/v1alpha1";
+    fleet.create(&format!("{group}/clustertrainingruntimes"), &runtime).await;
+    fleet.create(&format!("{group}/namespaces/default/trainjobs"), &manifest("trainjobs", "a", json!({}))).await;
+    fleet.create(CONFIG_MAPS, &config_map("code", json!({"a.py": "1"}))).await;
+    assert!(contents(&fleet.launch().await).iter().any(|object| object["data"]["a.py"] == "1"));
+}
+
+#[tokio::test]
+async fn full_namespace_and_full_fleet_refuse_more_objects() {
     let fleet = Fleet::start().await;
     let large = |index: usize| config_map(&format!("c{index}"), json!({"a": "x".repeat(1_000_000)}));
     for index in 0..67 {
@@ -101,6 +114,23 @@ async fn full_namespace_refuses_more_objects() {
     fleet.create("/api/v1/namespaces/other/configmaps", &large(67)).await;
     fleet.delete(&format!("{CONFIG_MAPS}/c0")).await;
     fleet.create(CONFIG_MAPS, &large(67)).await;
+
+    let in_namespace = |index: usize| format!("/api/v1/namespaces/n{}/configmaps", index / 50);
+    for index in 0..200 {
+        assert_eq!(fleet.send("POST", &in_namespace(index), &large(index)).await.code, 201);
+    }
+    let refused = fleet.send("POST", &in_namespace(200), &large(200)).await;
+    assert!(refused.failure(422, "Invalid").contains("256 MiB in all"));
+}
+
+#[tokio::test]
+async fn lists_show_namespaces_and_ports_of_objects() {
+    let fleet = Fleet::start().await;
+    let services = "/api/v1/namespaces/team/services";
+    fleet.create(services, &service("a", json!({"app": "a"}))).await;
+    assert_eq!(fleet.names("/api/v1/namespaces").await, ["default", "team"]);
+    let headers = [KUBECTL, ("accept", "application/json;as=Table;v=v1;g=meta.k8s.io")];
+    assert_eq!(fleet.api.ask("GET", services, &headers, "").await.json()["rows"][0]["cells"][3], "80/TCP");
 }
 
 #[tokio::test]
@@ -175,6 +205,7 @@ async fn invalid_objects_get_a_remedy() {
     let web = || service("a", json!({"app": "a"}));
     for (path, object, expected) in [
         (CONFIG_MAPS, config_map("a", json!({"../x": ""})), "write a file name"),
+        (CONFIG_MAPS, config_map("a", json!({"k".repeat(254): ""})), "write a file name"),
         (CONFIG_MAPS, config_map("a", json!({"n": 1})), "data"),
         (CONFIG_MAPS, config_map("A", json!({})), "a name of a-z"),
         (CONFIG_MAPS, with(plain(), json!({"dta": {}})), "dta"),
@@ -188,6 +219,10 @@ async fn invalid_objects_get_a_remedy() {
         let refusal = fleet.send("POST", path, &object).await.failure(422, "Invalid");
         assert!(refusal.contains(expected), "{refusal}");
     }
+    let half = "x".repeat(1 << 19);
+    fleet.create(CONFIG_MAPS, &config_map("large", json!({"one": half}))).await;
+    let grown = merge(&fleet.api, &format!("{CONFIG_MAPS}/large"), &json!({"data": {"two": half}})).await;
+    assert!(grown.failure(422, "Invalid").contains("more than 1 MiB"));
     fleet.create(CONFIG_MAPS, &with(plain(), json!({"immutable": true}))).await;
     let changed = merge(&fleet.api, &format!("{CONFIG_MAPS}/a"), &json!({"data": {"k": "v"}})).await;
     assert!(changed.failure(422, "Invalid").contains("immutable"));

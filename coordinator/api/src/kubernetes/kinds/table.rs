@@ -279,7 +279,11 @@ static OWN: [Kind; 16] = [
         description: "A name for pods. It is created in the cluster of each attempt whose pods it selects.",
         verbs: OF_OBJECTS,
         store: Store::Objects(CompanionKind::Service),
-        columns: &[column("Type", "/spec/type"), column("Cluster-IP", "/spec/clusterIP")],
+        columns: &[
+            column("Type", "/spec/type"),
+            column("Cluster-IP", "/spec/clusterIP"),
+            Column { name: "Port(s)", cell: Cell::Ports, is_wide: false },
+        ],
         selectable: &["spec.type"],
         ..CORE
     },

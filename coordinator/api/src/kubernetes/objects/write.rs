@@ -65,7 +65,7 @@ fn data_problem(object: &Value) -> Option<SpecError> {
     entries.find_map(|(map, (key, value))| {
         let has_valid_letters = key.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
         if !has_valid_letters || key.len() > MAX_KEY || ["", "."].contains(&key.as_str()) || key.starts_with("..") {
-            fault(map, format!("the key {key:?} is invalid: write a file name of letters, digits, '-', '_' and '.'"))
+            fault(map, format!("the key {key:?} is invalid: write a file name of at most {MAX_KEY} letters, digits, '-', '_' and '.'"))
         } else if map == "binaryData" && object["data"].get(key).is_some() {
             fault(map, format!("data has the key {key:?} too: keep one"))
         } else if map == "binaryData" && value.as_str().is_none_or(|text| BASE64_STANDARD.decode(text).is_err()) {
@@ -147,9 +147,9 @@ fn read(call: &Call, before: &Value, new: &Value, metadata: ClientMetadata) -> R
     let namespace =
         namespace.ok_or_else(|| error("metadata.namespace", "no job can run there: choose another".into()))?;
     let mut companion = [Companion::new(new).map_err(|problem| error("metadata", problem))?];
-    let bytes = companion[0].content.as_ref().map(|text| text.len());
-    if bytes.is_none_or(|bytes| bytes > MAX_CONTENT) {
-        return Err(error("data", format!("it must be the content, of at most {MAX_CONTENT} bytes")));
+    let content = companion[0].content.as_ref().ok_or_else(|| error("digest", "send the content instead".into()))?;
+    if content.len() > MAX_CONTENT {
+        return Err(error("data", format!("it has more than {} MiB: split it, or use a volume", MAX_CONTENT >> 20)));
     }
     Digests::default().send_once(&namespace, &mut companion, |_| false);
     let [companion] = companion;

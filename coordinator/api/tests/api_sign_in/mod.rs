@@ -18,6 +18,7 @@ use access::config::Config;
 use access::dev_issuer::DevIssuer;
 use api::sign_in::Gate;
 use api::{ROOT, Settings};
+use coordinator::code::{CodeSettings, CodeStore};
 use engine::commands::Command;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
@@ -70,7 +71,8 @@ impl Site {
         let core = Core::start();
         core.handle.propose(Command::RaiseLevel { to: engine::Level(4) }).await.unwrap();
         core.join(info("east", "eu", &["H100"]), vec![node("gpu-1", Some("H100"), 8)]).await;
-        let api = serve(&core, Settings { gate: Some(gate), ..Settings::default() }).await;
+        let code = CodeStore::open(CodeSettings::default(), folder.path(), core.handle.clone(), vec![]).unwrap();
+        let api = serve(&core, Settings { gate: Some(gate), code: Some(code), ..Settings::default() }).await;
         let site =
             Self { root: issuer.sign(&issuer.claims("root", &[])), core, api, issuer, stop_issuer, _folder: folder };
         site.until_accepted(&site.root).await;

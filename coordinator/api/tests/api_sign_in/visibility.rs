@@ -182,3 +182,15 @@ async fn config_map_of_one_pool_reaches_no_job_of_another() {
     assert_eq!(site.ask(&site.root, "PATCH", path, &json!({"metadata": {"labels": null}})).await.code, 200);
     assert_eq!(site.get(&token, path).await.code, 404);
 }
+
+#[tokio::test]
+async fn users_share_no_ray_packages() {
+    let site = Site::start().await;
+    site.finish_upgrade().await;
+    let path = "/ray/team-a/api/packages/gcs/_ray_pkg_0123abcd.zip";
+    let uploader = site.user("uploader", "submitter", json!({"namespaces": ["team-a"]})).await;
+    let colleague = site.user("colleague", "submitter", json!({"namespaces": ["team-a"]})).await;
+    let bearer = format!("Bearer {uploader}");
+    assert_eq!(site.api.ask("PUT", path, &[("authorization", &bearer)], "PK").await.code, 200);
+    assert_eq!([site.get(&uploader, path).await.code, site.get(&colleague, path).await.code], [200, 404]);
+}

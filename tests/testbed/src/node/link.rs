@@ -68,6 +68,11 @@ impl Link {
         format!("{}/24", Ipv4Addr::from(self.base + 256))
     }
 
+    /// Returns the whole range.
+    pub fn range(self) -> String {
+        format!("{}/23", Ipv4Addr::from(self.base))
+    }
+
     /// Returns the name of the host's interface. It is derived from the range, so that two links
     /// never have the same.
     pub fn interface(self) -> String {

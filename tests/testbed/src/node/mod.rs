@@ -191,6 +191,7 @@ pub(crate) fn clear(cluster: &Path) -> Result<(), NodeError> {
         }
         let _ = fs::remove_file(files.init());
     }
+    Link::read(cluster).into_iter().for_each(namespaces::release_range);
     let Ok(branch) = fs::read_to_string(files.branch()) else { return Ok(()) };
     // Only names that were generated here are removed, never a path that leads elsewhere.
     if branch.starts_with("tidewater-") && !branch.contains('/') {

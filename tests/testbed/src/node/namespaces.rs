@@ -13,7 +13,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Connects the network namespace of this process with this machine: a pair of links with an
 /// address at each end, a route to the node's pods, and a route for their outgoing traffic. All of
-/// it ends with the namespace.
+/// it ends with the namespace. A wider route then rejects the traffic of clients that outlive the
+/// node, which would otherwise leave the machine, until [`release_range`].
 pub(crate) async fn open_network(holder: i32, link: Link) -> Result<(), NodeError> {
     let failed = |said: String| NodeError::Network { said };
     let namespace = |pid: &str| fs::read_link(format!("/proc/{pid}/ns/net"));
@@ -34,9 +35,15 @@ pub(crate) async fn open_network(holder: i32, link: Link) -> Result<(), NodeErro
         "ip link set lo up && ip address add {node}/24 dev eth0 && ip link set eth0 up && ip route add default via {host} && \
          echo 1 > /proc/sys/net/ipv4/ip_forward"
     );
+    shell(&["ip", "route", "replace", "unreachable", &link.range()]).map_err(failed)?;
     shell(&["sh", "-c", &here]).map_err(failed)?;
     shell(&["nsenter", &format!("--net=/proc/{holder}/ns/net"), "sh", "-c", &there]).map_err(failed)?;
     shell(&["ip", "route", "add", &pods, "via", &node.to_string()]).map_err(failed)
+}
+
+/// Removes the route that outlasts a node's network, if it exists.
+pub(super) fn release_range(link: Link) {
+    let _ = shell(&["ip", "route", "delete", "unreachable", &link.range()]);
 }
 
 fn shell(line: &[&str]) -> Result<(), String> {

@@ -260,8 +260,13 @@ pub async fn starter(env: &TestEnvironment) -> anyhow::Result<()> {
     starter.wait()?;
     until("the node is gone", async || Ok((!init.exists() && nobody_in(&namespace).is_ok()).then_some(()))).await?;
     no_process_in(dir.path())?;
+    let range = format!("{}/23", fs::read_to_string(dir.path().join("node-range"))?.trim());
+    let route = || Command::new("ip").args(["route", "show", "exact", &range]).output().map(|output| output.stdout);
+    ensure!(route()?.starts_with(b"unreachable"), "clients of the node would call the default gateway");
     // The next start in the folder removes what the kernel doesn't, and the pod runs again.
     let plane = env.start(env.with_real_node(dir.path())?).await?;
     ensure!(!Path::new("/sys/fs/cgroup").join("memory").join(&branch).exists(), "the old branch of cgroups is there");
-    plane.end().map_err(anyhow::Error::from).and_then(|()| no_process_in(dir.path()))
+    plane.end()?;
+    ensure!(route()?.is_empty(), "its route remains");
+    no_process_in(dir.path())
 }

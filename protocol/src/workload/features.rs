@@ -28,6 +28,8 @@ pub enum Feature {
     Code,
     /// `spec.ray.job`.
     RayJob,
+    /// An application of `spark-submit`.
+    SparkSubmit,
 }
 
 impl Feature {
@@ -36,9 +38,11 @@ impl Feature {
         match self {
             Feature::Code => "a cluster with an agent of 0.3.0 or later, which in Kubernetes needs --guard-image",
             Feature::Launcher | Feature::Arrays | Feature::RayJob => "a cluster with an agent of 0.3.0 or later",
-            Feature::Volumes | Feature::PodTemplate | Feature::ResourceClaims | Feature::RunPolicy => {
-                "a Kubernetes cluster with an agent of 0.3.0 or later"
-            }
+            Feature::Volumes
+            | Feature::PodTemplate
+            | Feature::ResourceClaims
+            | Feature::RunPolicy
+            | Feature::SparkSubmit => "a Kubernetes cluster with an agent of 0.3.0 or later",
         }
     }
 }
@@ -54,6 +58,7 @@ impl fmt::Display for Feature {
             Feature::Arrays => "spec.array",
             Feature::Code => "spec.code",
             Feature::RayJob => "spec.ray.job",
+            Feature::SparkSubmit => "spark-submit",
             Feature::RunPolicy => "the retries or fixed names of a manifest",
         })
     }
@@ -85,6 +90,9 @@ pub struct Features {
     /// [`Feature::RayJob`].
     #[n(7, default, level = 7)]
     pub ray_job: bool,
+    /// [`Feature::SparkSubmit`].
+    #[n(8, default, level = 7)]
+    pub spark_submit: bool,
 }
 
 impl Features {
@@ -98,6 +106,7 @@ impl Features {
         run_policy: false,
         code: true,
         ray_job: true,
+        spark_submit: false,
     };
     /// What a Kubernetes cluster supports.
     pub const OF_KUBERNETES: Self = Self {
@@ -109,6 +118,7 @@ impl Features {
         run_policy: true,
         code: true,
         ray_job: true,
+        spark_submit: true,
     };
 
     /// Returns the first of these features that is not supported.
@@ -121,6 +131,7 @@ impl Features {
             (Feature::Arrays, self.arrays && !supported.arrays),
             (Feature::Code, self.code && !supported.code),
             (Feature::RayJob, self.ray_job && !supported.ray_job),
+            (Feature::SparkSubmit, self.spark_submit && !supported.spark_submit),
             (Feature::RunPolicy, self.run_policy && !supported.run_policy),
         ]
         .into_iter()
@@ -142,6 +153,7 @@ impl WorkloadSpec {
             run_policy: self.run_policy().is_some_and(|policy| policy.needs_support),
             code: self.code.is_some(),
             ray_job: self.ray_job().is_some(),
+            spark_submit: self.is_from_spark_submit(),
         }
     }
 }

@@ -416,7 +416,7 @@ fn read(object: &Value, field: &str, reading: Reading<'_>, findings: &mut Findin
         });
         gang.is_from_spark_submit =
             framework == Framework::Spark && object["metadata"]["annotations"][SPARK_SUBMIT_ANNOTATION] == "true";
-        policy.needs_support |= findings.selects_own_name || gang.is_from_spark_submit;
+        policy.needs_support |= findings.selects_own_name;
         gang.policy = Some(Box::new(policy));
     }
     gang.needs_level_3 = findings.needs_level_3;

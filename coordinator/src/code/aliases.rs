@@ -12,10 +12,10 @@ use protocol::ids::Namespace;
 
 use super::{CodeError, CodeStore, Location};
 
-/// What a name stands for. The greater of two replaces the other.
+/// The archive that a name points to. If replicas disagree, the higher version wins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Alias {
-    /// The time of the upload in milliseconds, or later if that of an earlier upload was not before it.
+    /// The time of the upload in milliseconds, raised if necessary to exceed the previous version.
     pub(super) version: u64,
     pub(super) index: Digest,
 }

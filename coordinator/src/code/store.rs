@@ -213,7 +213,8 @@ impl Store {
         }
     }
 
-    /// Deletes the indexes and aliases that are neither in use nor younger than `expiry`, and the chunks that no other lists.
+    /// Deletes the indexes and aliases that are neither in use nor younger than `expiry`, and the chunks that no
+    /// remaining index lists.
     pub(super) async fn sweep(
         &self,
         in_use: &BTreeSet<Location>,

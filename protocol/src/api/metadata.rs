@@ -78,7 +78,7 @@ impl Metadata {
     }
 }
 
-/// What clients store with an object. Texts are empty if they are not set.
+/// The metadata that clients set on an object. Unset strings are empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Record)]
 pub struct ClientMetadata {
     /// Its labels.

@@ -55,8 +55,8 @@ impl CommandContext<'_> {
         Ok(Outcome::Set { version: self.index })
     }
 
-    /// Returns the pool to which an object belongs after a write. A user of all pools takes it from its pool, unless
-    /// its label still names that: whoever took the name first must not control what others write to it.
+    /// Returns the pool to which an object belongs after a write. A write by a user with access to all pools clears the
+    /// pool, unless the label still names it: whoever took the name first must not control what others write to it.
     fn pool_of_object(&self, written: &WrittenObject, before: Option<&PoolName>) -> Option<PoolName> {
         let state = &*self.state;
         let labelled = written.metadata.labels.get(POOL_LABEL).and_then(|name| PoolName::new(name).ok());

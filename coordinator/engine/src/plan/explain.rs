@@ -50,7 +50,7 @@ pub fn explain_workload(
         return explanation;
     }
     let is_held = workload.phase == Phase::Queued && workload.spec.hold;
-    // Released clients know no cause for this wait, so only the summary has it.
+    // Released clients can't parse a new cause, so only the summary describes this wait.
     let awaits_objects = workload.awaits_objects(now);
     let waiting = (workload.phase == Phase::Queued && !is_held && !awaits_objects)
         .then(|| waiting(state, (capacity, memory), at, workload))

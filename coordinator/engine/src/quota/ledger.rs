@@ -46,7 +46,7 @@ pub(crate) fn backing_off(state: &State, now: UnixMs) -> impl Iterator<Item = &W
 pub(crate) fn demands(state: &State, held: &PoolAmounts, now: UnixMs) -> PoolAmounts {
     let mut demands: PoolAmounts =
         state.indices.usage.iter().map(|(pool, usage)| (pool.clone(), usage.pending.clone())).collect();
-    // Those that wait for something else too are not among the pending ones.
+    // `pending` already leaves out dependent workloads.
     for workload in backing_off(state, now).filter(|workload| !workload.is_dependent()) {
         demands.entry(workload.pool.clone()).or_default().take_all(&needs(&workload.spec.gang()));
     }

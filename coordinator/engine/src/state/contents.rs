@@ -86,8 +86,8 @@ impl Contents {
         Ok(())
     }
 
-    /// Moves the contents of an attempt's copies here. A binding can't be refused for their size, so changes of the
-    /// originals are while [`Self::is_overfull`].
+    /// Moves the contents of an attempt's copies here. A binding can't be refused for their size. Instead, changes
+    /// to the originals are refused while [`Self::is_overfull`].
     pub(crate) fn keep(&mut self, namespace: &Namespace, copies: &mut [Companion]) {
         for copy in copies {
             let Some(text) = copy.content.take().filter(|_| self.find(namespace, &copy.digest).is_none()) else {

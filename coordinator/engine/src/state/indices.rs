@@ -108,7 +108,7 @@ pub(crate) struct Indices {
     pub(crate) timers: super::timers::Timers,
     /// Ended workloads in memory, by the log entry that last changed them.
     pub(crate) ended: OrdSet<(LogIndex, WorkloadKey)>,
-    /// The same for parents, schedules and those with finalizers, which are never archived.
+    /// The same for parents, schedules and workloads with finalizers, which are never archived.
     pub(crate) ended_parents: OrdSet<(LogIndex, WorkloadKey)>,
     /// Parents by the first name that they own for tasks.
     pub(crate) parents: OrdMap<WorkloadKey, WorkloadKey>,

@@ -103,6 +103,7 @@ async fn of_configuration(
                 // Deleted objects are not kept, but the others tell whether they have changed.
                 let catches_up = state.level >= Level(4) && !format.is_legacy();
                 let unknown = if catches_up { state.metadata.last_deletion } else { last_change(view) };
+                let unknown = unknown.max(state.first_version());
                 if since < unknown {
                     return Err(expired(since, unknown));
                 }

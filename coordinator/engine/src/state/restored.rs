@@ -104,6 +104,11 @@ impl State {
         self.clusters.keys().filter(move |name| restored.is_some_and(|restored| !restored.heard.contains(*name)))
     }
 
+    /// Returns the first version after the last restore, or 0. A client may know changes before it that were lost.
+    pub fn first_version(&self) -> LogIndex {
+        LogIndex(self.restored.as_ref().map_or(0, |restored| restored.index.0.saturating_add(SKIPPED_ENTRIES)))
+    }
+
     /// Returns what is still unknown after the last restore, or `None` if there was none.
     pub fn restore_status(&self) -> Option<RestoreStatus> {
         let Restored { as_of, index, strays, .. } = self.restored.as_ref()?;

@@ -1,4 +1,4 @@
-//! Watches of stored objects. No history is kept, so a watch can't continue from before a deletion.
+//! Watches of stored objects. No history is kept, so a watch can't continue from before a deletion or a restore.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -49,9 +49,11 @@ fn first_lines(state: &State, selection: &Selection, format: Format, start: Star
             let all = selection.all(state, "").map(|(_, object)| format.line("ADDED", &shown(object)));
             Ok(all.chain(marks_end.then(|| format.end_of_initial_events(state.applied))).collect())
         }
-        Start::After(since) if since < state.objects.last_deletion => Err(ApiError::Expired(format!(
-            "an object was deleted after version {since}: list again and watch from the list's version"
-        ))),
+        Start::After(since) if since < state.objects.last_deletion.max(state.first_version()) => {
+            Err(ApiError::Expired(format!(
+                "some changes since version {since} are no longer available: list again and watch from the list's version"
+            )))
+        }
         Start::After(since) => {
             let all = selection.kind.into_iter().flat_map(|kind| state.objects.all(kind, selection.namespace.as_ref()));
             let changed = all.map(|(_, object)| object).filter(|object| object.version > since);

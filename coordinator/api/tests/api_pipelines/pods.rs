@@ -38,6 +38,16 @@ async fn pod_of_a_job_resembles_its_template_in_each_phase() {
 }
 
 #[tokio::test]
+async fn pods_have_the_small_annotations_of_their_template() {
+    let fleet = Fleet::start().await;
+    let mut job = job();
+    job["spec"]["template"]["metadata"]["annotations"] = json!({"large": "x".repeat(4090), "metaflow/run_id": "7"});
+    fleet.create(JOBS, &job).await;
+    let annotations = fleet.list(PODS).await[0]["metadata"]["annotations"].take();
+    assert!(annotations["metaflow/run_id"] == "7" && annotations["large"].is_null(), "{annotations}");
+}
+
+#[tokio::test]
 async fn job_with_its_shown_labels_can_be_written_back() {
     let fleet = Fleet::start().await;
     let mut shown = fleet.create(JOBS, &job()).await;

@@ -84,6 +84,7 @@ fn of_members(copy: &WorkloadCopy, name: Option<&str>, first: u32) -> Vec<Value>
     let of_groups = members.chunk_by(|one, next| one.group == next.group).flat_map(|members| {
         let pod_spec = templates.pod_spec(members[0].group, members[0].each);
         let mut sample = sample(workload, attempt, members[0].group, pod_spec);
+        sample["metadata"]["annotations"] = json!(templates.annotations(members[0].group));
         if is_queued {
             sample["status"] = pod_status::queued(copy, &sample);
         }

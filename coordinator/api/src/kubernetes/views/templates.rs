@@ -4,15 +4,19 @@ use protocol::ids::GroupName;
 use protocol::nesting::shown;
 use protocol::resources::Resources;
 use protocol::workload::{Framework, MAIN_CONTAINER, WorkloadSpec, is_fixed, spark_container};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 /// The fields of a container that a member's pod shows. A gang repeats them thousands of times.
 const SHOWN_FIELDS: [&str; 6] = ["name", "image", "imagePullPolicy", "ports", "resources", "restartPolicy"];
+/// The most bytes of annotations that it shows, for the same reason.
+const MAX_ANNOTATION_BYTES: usize = 4096;
 
 /// The templates of one workload.
 pub(super) struct Templates<'a> {
     spec: &'a WorkloadSpec,
     source: Value,
+    /// `spec.podTemplate`.
+    overlay: Option<Value>,
     pointers: Vec<(GroupName, String)>,
 }
 
@@ -25,14 +29,31 @@ impl<'a> Templates<'a> {
             pointers
                 .extend(groups.iter().map(|found| (manifest.group_name(&found.name).clone(), found.template.clone())));
         }
-        Self { spec, source, pointers }
+        Self { spec, source, overlay: spec.pod_template.as_ref().map(|template| template.object()), pointers }
+    }
+
+    fn template(&self, group: &GroupName) -> Option<&Value> {
+        let pointer = self.pointers.iter().find(|(name, _)| name == group).map(|(_, pointer)| pointer);
+        pointer.and_then(|pointer| self.source.pointer(pointer)).or(self.overlay.as_ref())
+    }
+
+    /// Returns the annotations of a group's pods, by which Metaflow finds them. The largest are left out if necessary.
+    pub fn annotations(&self, group: &GroupName) -> Option<Map<String, Value>> {
+        let all = self.template(group)?["metadata"]["annotations"].as_object()?;
+        let size = |(key, value): &(&String, &Value)| key.len() + value.as_str().map_or(0, str::len);
+        let mut all = Vec::from_iter(all);
+        all.sort_by_key(size);
+        let mut bytes = 0;
+        let shown = all.into_iter().take_while(|annotation| {
+            bytes += size(annotation);
+            bytes <= MAX_ANNOTATION_BYTES
+        });
+        Some(shown.map(|(key, value)| (key.clone(), value.clone())).collect())
     }
 
     /// Returns the `spec` of a group's pods. The first container is the member's own.
     pub fn pod_spec(&self, group: &GroupName, each: Resources) -> Value {
-        let pointer = self.pointers.iter().find(|(name, _)| name == group).map(|(_, pointer)| pointer);
-        let overlay = self.spec.pod_template.as_ref().map(|template| template.object());
-        let template = pointer.and_then(|pointer| self.source.pointer(pointer)).or(overlay.as_ref());
+        let template = self.template(group);
         let [mut containers, first] = ["containers", "initContainers"].map(|list| {
             let all = template.and_then(|template| template["spec"][list].as_array());
             Vec::from_iter(all.into_iter().flatten().map(summary))

@@ -65,9 +65,7 @@ impl Options {
                 "propagationPolicy: a workload's members always end with it: write Background or Foreground".into(),
             )),
             None | Some("Background" | "Foreground" | "Orphan") => Ok(options),
-            Some(_) => {
-                Err(call.kind.invalid_field(&call.name, "propagationPolicy", "write Background, Foreground or Orphan"))
-            }
+            Some(_) => Err(call.kind.invalid_field(&call.name, "propagationPolicy", "write Background or Foreground")),
         }
     }
 

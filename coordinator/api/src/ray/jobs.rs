@@ -141,5 +141,10 @@ pub(super) async fn delete(api: Api, address: Address, dry_run: DryRun) -> Resul
     }
     let what = DeletionTarget::Workload { key: workload.key.clone(), uid: Some(workload.uid) };
     Box::pin(submit(&api, dry_run, &Command::DeleteExactly { what, version: None }, ignore_state)).await?;
+    if workload.has_finalizers() {
+        let text =
+            format!("job {} is deleted once the finalizers of workload {} are removed", address.name, workload.key);
+        return Err(ApiError::Conflict(text));
+    }
     Ok(Json(json!({"deleted": true})))
 }

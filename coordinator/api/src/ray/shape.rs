@@ -1,7 +1,7 @@
 //! The size of a job's Ray cluster, and its place in the queue. Ray's API has no fields for these, so they come from the
 //! address and from the job's metadata.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::str::FromStr;
 
@@ -51,6 +51,8 @@ enum BadSetting {
     Unknown,
     #[error("its value may have at most {MAX_VALUE} bytes")]
     TooLong,
+    #[error("this key is repeated: keep one")]
+    Repeated,
     #[error("write {0}")]
     Expected(&'static str),
     #[error(transparent)]
@@ -69,9 +71,13 @@ impl Shape {
     /// Reads `KEY=VALUE,…` of the address, and then the metadata, which has precedence.
     pub fn of(in_address: &str, metadata: &BTreeMap<String, String>) -> Result<Self, ApiError> {
         let mut shape = Self::default();
+        let mut keys = BTreeSet::new();
         for setting in in_address.split(',').filter(|setting| !setting.is_empty()) {
             let (key, value) = setting.split_once('=').unwrap_or((setting, ""));
             let refused = |bad| ApiError::Malformed(format!("{} in the address: {bad}", quoted(setting)));
+            if !keys.insert(key) {
+                return Err(refused(BadSetting::Repeated));
+            }
             shape.set(key, value).map_err(refused)?;
         }
         // One job may do without the workers that a shared address describes.

@@ -71,6 +71,16 @@ async fn similar_ids_are_different_jobs() {
 }
 
 #[tokio::test]
+async fn deletion_names_the_finalizers_that_keep_a_job() {
+    let site = Site::start().await;
+    site.submit("job", json!({})).await;
+    let finalizers = json!({"metadata": {"finalizers": ["a.example/one"]}});
+    ok(&crate::api_kubernetes::merge(&site.api, &format!("{WORKLOADS}/job"), &finalizers).await);
+    ok(&site.ask("POST", "job/stop").await);
+    refused(&site.ask("DELETE", "job").await, 409, "once the finalizers of workload default/job are removed");
+}
+
+#[tokio::test]
 async fn repeated_submission_runs_once() {
     let settings = Settings { timeout: std::time::Duration::from_secs(1), ..Settings::default() };
     let site = Site::with(settings, CodeSettings::default()).await;
@@ -142,6 +152,7 @@ async fn invalid_submission_gets_one_line() {
     refused(&site.post("", &with_resource).await, 400, "no node would have");
     assert!(site.api.get("/team-a/api/version").await.failure(400, "BadRequest").contains("/ray/NAMESPACE"));
     refused(&site.post("/ray/default/large", &with_gpu).await, 400, "\"large\" in the address");
+    refused(&site.post("/ray/default/gpus=1,gpus=2", &plain).await, 400, "this key is repeated");
     refused(&site.post("/ray/Team", &with_gpu).await, 400, "invalid namespace");
     refused(&site.post("", &json!({})).await, 400, "missing field `entrypoint`");
     assert_eq!(ok(&site.api.get(WORKLOADS).await)["items"], json!([]));

@@ -2,6 +2,7 @@
 
 mod api_errors;
 mod api_server;
+mod code_transfers;
 mod failure_classes;
 mod federations;
 mod gate;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use protocol::control::GroupPlacement;
 use protocol::ids::{PoolName, Uid, UnixMs};
 use protocol::placement::members;
-use protocol::workload::GroupNeed;
+use protocol::workload::{GroupNeed, Preemptible};
 
 use super::candidates::Place;
 use super::fleet_usage::is_usable;
@@ -38,6 +38,16 @@ use crate::state::{Attempt, QueueKey, State, Workload};
 /// How long other capacity must stay idle before a gang with victims starts there, in ms. That makes their preemption
 /// needless, so it happens just in time to keep the promise that no GPU is idle for 5 s.
 const UNWANTED_MS: u64 = 3_000;
+
+/// How long an owed gang waits before it takes over another pool's claim, in ms. Most victims exit sooner, and this fits
+/// into the 5 s that the gang may take beyond their grace period.
+pub(super) const OVERTAKE_AFTER_MS: u64 = 3_000;
+
+/// Returns from when a claim is slow, so that other pools may overtake it. It never is once its victims' time is up.
+pub(super) fn slow_from(gang: &Workload, claim: &Claim, now: UnixMs) -> Option<UnixMs> {
+    let from = claim.made_at.plus(OVERTAKE_AFTER_MS);
+    (gang.spec.preemptible == Preemptible::Yes && claim.until > from.max(now)).then_some(from)
+}
 
 /// The free capacity of one node that is withheld for members of a claim.
 struct Withheld {

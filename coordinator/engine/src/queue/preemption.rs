@@ -7,7 +7,9 @@
 //! | other workloads of its pool, if that allows it | after the reclaim delay |
 //! | workloads of pools that exceed their entitlement, or whose cpu or memory strands its GPUs | after the reclaim delay |
 //!
-//! After the delay it may also take nodes that are reserved for others, if there is no other way.
+//! After the delay it may also take nodes that are reserved for others, if there is no other way. Its last resort is
+//! the claim of another pool's gang that it could preempt as soon as that is bound: waiting for both would take two
+//! grace periods.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,6 +21,7 @@ use protocol::pool::{Amounts, Resource};
 use protocol::workload::GroupNeed;
 
 use super::candidates::would_hold;
+use super::claims::OVERTAKE_AFTER_MS;
 use super::order::Queued;
 use super::request::PlacementRequest;
 use super::reservations::ReservationAccess;
@@ -122,6 +125,7 @@ impl<'a> SchedulingPass<'a> {
         let scope = Scope {
             backfills,
             spares_entitled: false,
+            overtakes: false,
             own_pool: is_ripe,
             other_pools: is_ripe && !self.context.state.pools.is_unconfigured(),
         };
@@ -135,12 +139,19 @@ impl<'a> SchedulingPass<'a> {
             searches.push((Some(scope), &request.access));
             searches.extend(overrides.then_some((Some(scope), &anywhere)));
         }
+        if is_within && scope.other_pools {
+            searches
+                .push((Some(Scope { overtakes: true, ..scope }), if overrides { &anywhere } else { &request.access }));
+        }
         let room = self.rooms.of((queued.class, queued.position), &mut self.placer.targets, View::Healthy, 0);
         let clusters: Vec<usize> =
             room.clusters(queued.class).dedup().filter(|cluster| self.review.covers(*cluster)).collect();
         let mut best: Option<VictimSet<'a>> = None;
         for (scope, access) in searches {
             if !is_within && scope.is_some_and(|scope| scope.other_pools && !self.could_be_entitled(request, scope)) {
+                break;
+            }
+            if scope.is_some_and(|scope| scope.overtakes) && !self.may_overtake(queued, request) {
                 break;
             }
             let mut found = self.cheapest_victims(request, &clusters, scope, access, false);
@@ -180,6 +191,26 @@ impl<'a> SchedulingPass<'a> {
             .values()
             .for_each(|survey| released.add_all(&scope.own_resources(&survey.candidates, &rights)));
         scope.backfills || self.ledger.is_entitled_to(&request.class.pool, &request.needs, &released)
+    }
+
+    /// Returns true if a gang may take over any claim of another pool in the surveyed clusters.
+    fn may_overtake(&mut self, queued: Queued<'a>, request: &PlacementRequest<'a>) -> bool {
+        let PlanContext { state, now } = self.context;
+        let candidates = || self.review.surveys.values().map(|survey| &survey.candidates);
+        let slow_claims: usize = candidates().map(|all| all.slow_claims.len()).sum();
+        let is_possible = slow_claims > 0 && {
+            let rights = Rights::new(state, &self.ledger, request.workload, false, now);
+            candidates().any(|all| all.overtakable(&rights).next().is_some())
+        };
+        self.review.victim_work += slow_claims / 4;
+        // Meanwhile it looks for other victims in all windows of the review.
+        let ripe_at = self.reclaims_from(queued.pool, request.entry);
+        let due = ripe_at.plus(OVERTAKE_AFTER_MS);
+        if is_possible && (ripe_at..due).contains(&now) {
+            self.plan_again_at(due);
+            return false;
+        }
+        is_possible
     }
 
     /// Returns the victims that lose least in any of these surveyed clusters.
@@ -266,6 +297,8 @@ impl<'a> SchedulingPass<'a> {
         let now = self.context.now;
         let gang = request.workload;
         let outranked = self.outranked_holders(request, set);
+        let overtaken = set.victims.iter().filter_map(|pick| self.claims.of(pick.workload.uid));
+        let made_at = overtaken.map(|claim| claim.stored.made_at).min().unwrap_or(now);
         let mut last = self.last_end(set);
         let mut unconfirmed = vec![];
         let mut victims = BTreeSet::new();
@@ -313,6 +346,7 @@ impl<'a> SchedulingPass<'a> {
             victims: victims.into_iter().collect(),
             unconfirmed,
             doubted_since: None,
+            made_at,
         };
         self.stop_waiting(request);
         self.add_claim(gang, set.cluster, claim);

@@ -91,8 +91,7 @@ impl<'a> SchedulingPass<'a> {
         let (_, gpus, has_others) = *self.review.borrowed.get_or_insert_with(|| {
             let pools = || surveys.values().flat_map(|survey| &survey.candidates.pools);
             let mut others = ledger.divided.iter().filter(|resource| !is_gpu(resource));
-            let has_others =
-                others.any(|resource| pools().any(|pool| ledger.excess(pool.name, resource, &NOTHING).is_some()));
+            let has_others = others.any(|resource| pools().any(|pool| ledger.will_exceed(pool.name, resource)));
             (version, surveys.values().map(|survey| obtainable_gpus(survey, ledger)).max().unwrap_or(0), has_others)
         });
         let is_borrowed = if class.total.gpu_milli == 0 { has_others } else { class.total.gpu_milli <= gpus };
@@ -116,5 +115,6 @@ fn obtainable_gpus(survey: &Survey<'_>, ledger: &Ledger<'_>) -> u64 {
             pool.gpus.min(excess - 1 + pool.largest)
         }
     });
-    borrowed.fold(survey.free_gpus(), u64::saturating_add)
+    let claimed = survey.candidates.pools.iter().filter(|pool| pool.will_borrow).map(|pool| pool.slowly_claimed_gpus);
+    borrowed.chain(claimed).fold(survey.free_gpus(), u64::saturating_add)
 }

@@ -10,6 +10,7 @@ use protocol::control::GroupPlacement;
 use protocol::ids::{Uid, UnixMs};
 use protocol::resources::Resources;
 
+use super::claims::slow_from;
 use super::fleet_usage::is_usable;
 use super::victims::{Candidates, Kind};
 use super::{PlanContext, SchedulingPass};
@@ -128,7 +129,11 @@ impl<'a> SchedulingPass<'a> {
             let is_covered = survey.occupy(target, gang, &claim.placement);
             match self.claims.verify(gang.uid, is_covered, now) {
                 None if gang.phase == Phase::Queued => {
-                    survey.candidates.add_claim(state, &survey.rows, gang, &claim.placement)
+                    survey.candidates.add_claim(self.context, &survey.rows, gang, &claim);
+                    let has_rivals = self.memory.blocked_pools.keys().any(|pool| *pool != gang.pool);
+                    if let Some(from) = slow_from(gang, &claim, now).filter(|from| *from > now && has_rivals) {
+                        self.plan_again_at(from);
+                    }
                 }
                 None => {}
                 Some(deadline) if deadline <= now => self.drop_claim(gang.uid),
@@ -269,10 +274,10 @@ impl<'a> Survey<'a> {
     fn without_borrowers(&self) -> FreeCapacity {
         let pools = &self.candidates.pools;
         let nodes = (0u32..).zip(self.nodes).map(|(row, node)| {
-            let borrowed = self
-                .candidates
-                .on_node(row)
-                .filter(|(candidate, _)| pools[candidate.pool].borrows && candidate.kind != Kind::Claim);
+            let borrowed = self.candidates.on_node(row).filter(|(candidate, _)| match candidate.kind {
+                Kind::Claim => candidate.is_slow_claim && pools[candidate.pool].will_borrow,
+                Kind::Member | Kind::Attempt => pools[candidate.pool].borrows,
+            });
             let free = free_after_attempts(node).map(|whole| {
                 let free = self.free_after(
                     row,

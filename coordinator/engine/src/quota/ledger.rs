@@ -192,6 +192,16 @@ impl<'a> Ledger<'a> {
         self.divided.iter().any(|resource| self.excess(pool, resource, &NOTHING).is_some())
     }
 
+    /// Returns true if it does so once its claims are bound.
+    pub(crate) fn will_borrow(&self, pool: &PoolName) -> bool {
+        self.divided.iter().any(|resource| self.will_exceed(pool, resource))
+    }
+
+    /// Returns the same for one resource.
+    pub(crate) fn will_exceed(&self, pool: &PoolName, resource: &Resource) -> bool {
+        self.bound(pool, resource).is_some_and(|most| self.will_hold(pool, resource) > most)
+    }
+
     /// Adds what a placed gang holds.
     pub(crate) fn allocate(&mut self, pool: &PoolName, more: &Amounts, preemptible: Preemptible) {
         self.change(pool, preemptible, |sum| sum.add_all(more));

@@ -104,14 +104,49 @@ impl<'r> Rights<'r> {
         self.borrowed(victim, members, released)
     }
 
-    /// Returns why members of another pool hold what the gang is entitled to, if they do.
+    /// Returns why another pool's gang could be preempted once that pool's claims are bound, or `None` if it couldn't.
+    /// `dropped` is what that pool's other overtaken claims would have held.
+    pub(crate) fn reason_for_claim(
+        &self,
+        claimant: &Workload,
+        members: &[GroupPlacement],
+        dropped: &Amounts,
+    ) -> Option<PreemptionReason> {
+        let pool = Some(&claimant.pool).filter(|pool| **pool != self.by.pool)?;
+        self.borrowed_beside(claimant, members, |resource| {
+            self.ledger.will_hold(pool, resource).saturating_sub(dropped.of(resource))
+        })
+    }
+
+    /// Returns false if a reason gives the gang a right only to a victim's cpu and memory, although it needs GPUs.
+    pub(crate) fn frees_gpus(&self, reason: &PreemptionReason) -> bool {
+        match reason {
+            _ if self.total.gpu_milli == 0 => true,
+            PreemptionReason::StrandsGpus => false,
+            PreemptionReason::OverEntitlement { resource, .. } => is_gpu(resource),
+            _ => true,
+        }
+    }
+
     fn borrowed(&self, victim: &Workload, members: &[GroupPlacement], released: &Amounts) -> Option<PreemptionReason> {
+        self.borrowed_beside(victim, members, |resource| {
+            self.ledger.keeps(&victim.pool, resource).saturating_sub(released.of(resource))
+        })
+    }
+
+    /// Returns why members of another pool hold what the gang is entitled to, if they do. `kept` is what their pool has.
+    fn borrowed_beside(
+        &self,
+        victim: &Workload,
+        members: &[GroupPlacement],
+        kept: impl Fn(&Resource) -> u64 + Copy,
+    ) -> Option<PreemptionReason> {
         let uses_gpus = self.total.gpu_milli > 0;
         let excess = |of_gpus: bool| {
             self.needs.0.keys().filter(|resource| is_gpu(resource) == of_gpus).find_map(|resource| {
-                let (held, entitled) = self.ledger.excess(&victim.pool, resource, released)?;
+                let held = kept(resource);
+                let entitled = self.ledger.bound(&victim.pool, resource).filter(|entitled| held > *entitled)?;
                 let reason = || PreemptionReason::OverEntitlement { resource: resource.clone(), held, entitled };
-                let kept = |model: &Resource| self.ledger.keeps(&victim.pool, model).saturating_sub(released.of(model));
                 let is_own =
                     || *resource == Resource::Gpu && self.ledger.reserves_models(&victim.pool, &holds(members), kept);
                 (holds_any(members, resource) && !is_own()).then(reason)
@@ -121,7 +156,7 @@ impl<'r> Rights<'r> {
         if scarce.is_some() || !uses_gpus || self.state.level < Level(7) {
             return scarce;
         }
-        let strands = || self.may_strand(&total(members)) && !self.is_within_reservation(victim, members, released);
+        let strands = || self.may_strand(&total(members)) && !self.is_within_reservation(victim, members, kept);
         excess(false).or_else(|| strands().then_some(PreemptionReason::StrandsGpus))
     }
 
@@ -137,11 +172,13 @@ impl<'r> Rights<'r> {
     }
 
     /// Returns true if the reservation of a victim's pool covers all its GPUs, or all its cpu for members without any.
-    fn is_within_reservation(&self, victim: &Workload, members: &[GroupPlacement], released: &Amounts) -> bool {
-        let is_covered = |resource: &Resource| {
-            let kept = self.ledger.keeps(&victim.pool, resource).saturating_sub(released.of(resource));
-            kept.max(1) <= reservation(self.state, &victim.pool, resource)
-        };
+    fn is_within_reservation(
+        &self,
+        victim: &Workload,
+        members: &[GroupPlacement],
+        kept: impl Fn(&Resource) -> u64,
+    ) -> bool {
+        let is_covered = |resource: &Resource| kept(resource).max(1) <= reservation(self.state, &victim.pool, resource);
         match holds_any(members, &Resource::Gpu) {
             true => holds(members).0.keys().filter(|resource| is_gpu(resource)).any(is_covered),
             false => is_covered(&Resource::Cpu),

@@ -112,6 +112,9 @@ pub(crate) struct Claim {
     pub(crate) unconfirmed: Vec<(Uid, CommandNumber)>,
     /// Since when the ending attempts have not seemed to free enough.
     pub(crate) doubted_since: Option<UnixMs>,
+    /// When it was made, or the oldest claim that it has taken over.
+    #[n(10, default)]
+    pub(crate) made_at: UnixMs,
 }
 
 /// The nodes on which a gang waits for its victims to reach their minimum run time.

@@ -133,3 +133,16 @@ fn forecast_knows_a_move_after_the_minimum_run_time() {
     world.assert_running("owner", 1);
     assert!(forecast.at.is_some_and(|at| (40_000..46_000).contains(&at.0)), "{}", forecast.text);
 }
+
+#[test]
+fn forecast_knows_that_a_handover_is_overtaken() {
+    let mut world = reserved_for_a(1, LAGS[0]);
+    world.pool("b", "within");
+    world.start_on(0, "routine", "pool=b w=1x8xH100 grace=60000");
+    world.submit("urgent", "pool=b w=1x8 priority=9 grace=60000");
+    world.run_until_preemption();
+    world.submit("owner", "pool=a w=1x8");
+    world.run(1_000);
+    let forecast = world.forecast("owner");
+    assert!(forecast.at.is_some_and(|at| (60_000..66_000).contains(&at.0)), "{}", forecast.text);
+}

@@ -208,6 +208,10 @@ impl History {
             }
             self.pass(&mut world, *tenths);
         }
+        // Random jobs rarely meet a lower priority of their pool on a full fleet.
+        for (name, _) in LEAVES.iter().zip(&self.pools).filter(|(_, pool)| pool.settings.contains("within")) {
+            world.submit(&format!("urgent-{name}"), &format!("pool={name} w=1x4 priority=3"));
+        }
         self.pass(&mut world, 150);
         world.settle(QUIET_MS);
         world

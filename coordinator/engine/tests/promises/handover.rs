@@ -202,3 +202,83 @@ fn later_shrink_delays_no_earlier_gang() {
         world.assert_running("owner", 2);
     }
 }
+
+#[test]
+fn owed_gang_overtakes_a_borrowers_slow_handover() {
+    for lags in LAGS {
+        let mut world = reserved_for_a(1, lags);
+        world.pool("b", "within");
+        world.start_on(0, "routine", "pool=b w=1x8xH100 grace=60000");
+        world.submit("urgent", "pool=b w=1x8 priority=9 grace=60000");
+        world.run_until_preemption();
+        world.submit("owner", "pool=a w=1x8");
+        world.run(OWED_MS + 60_000);
+        world.assert_running("owner", 1);
+        assert_eq!(world.victims, 1);
+    }
+}
+
+#[test]
+fn owed_gang_overtakes_a_handover_that_would_strand_its_gpus() {
+    for lags in LAGS {
+        let mut world = reserved_for_a(1, lags);
+        world.pool("b", "within");
+        world.start_on(0, "routine", "pool=b w=1x60cpu grace=60000");
+        world.submit("urgent", "pool=b w=1x60cpu priority=9 grace=60000");
+        world.run_until_preemption();
+        world.submit("owner", "pool=a w=1x8");
+        world.run(OWED_MS + 60_000);
+        world.assert_running("owner", 1);
+        assert_eq!(world.victims, 1);
+    }
+}
+
+#[test]
+fn owed_gang_leaves_a_handover_alone_if_it_has_other_victims() {
+    for lags in LAGS {
+        let mut world = reserved_for_a(2, lags);
+        world.pool("a", "gpu=8");
+        world.pool("b", "within");
+        world.start_on(0, "routine", "pool=b w=1x8xH100 grace=60000");
+        world.start_on(1, "borrower", "pool=c w=1x8xH100");
+        world.submit("urgent", "pool=b w=1x8 priority=9 grace=60000");
+        world.run_until_preemption();
+        world.submit("owner", "pool=a w=1x8");
+        world.run(OWED_MS + 60_000);
+        world.assert_running("owner", 1);
+        world.assert_running("urgent", 1);
+    }
+}
+
+#[test]
+fn owed_gang_leaves_an_entitled_handover_alone() {
+    for lags in LAGS {
+        let mut world = World::new(&["1xH100 1xL4"], DELAY_MS, lags);
+        for pool in ["a", "b"] {
+            world.pool(pool, "gpu=8 within");
+        }
+        world.start_on(0, "routine", "pool=b w=1x8xH100 grace=60000");
+        world.submit("urgent", "pool=b w=1x8xH100 priority=9 grace=60000");
+        world.run_until_preemption();
+        world.submit("other", "pool=a w=1x8xH100");
+        world.run(OWED_MS + 60_000);
+        world.assert_running("urgent", 1);
+        assert_eq!(world.victims, 1);
+    }
+}
+
+#[test]
+fn owed_gang_overtakes_a_handover_that_makes_slow_jobs_borrowers() {
+    for lags in LAGS {
+        let mut world = reserved_for_a(2, lags);
+        world.pool("a", "gpu=8");
+        world.pool("b", "within");
+        world.submit_many("routine", 2, "pool=b w=1x8 grace=60000");
+        world.run(1_000);
+        world.submit("urgent", "pool=b w=1x8 priority=9");
+        world.run_until_preemption();
+        world.submit("owner", "pool=a w=1x8");
+        world.run(OWED_MS + 60_000);
+        world.assert_running("owner", 1);
+    }
+}

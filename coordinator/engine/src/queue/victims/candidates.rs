@@ -23,9 +23,12 @@ use crate::lifecycle::{LifecycleEvent, Phase};
 use crate::placement::clusters::TargetCluster;
 use crate::placement::plan_cache::NodeRows;
 use crate::queue::PlanContext;
+use crate::queue::claims::slow_from;
 use crate::queue::survey::{is_share, on_rows};
-use crate::quota::ledger::Ledger;
+use crate::quota::ledger::{Ledger, NOTHING};
+use crate::quota::reclaim::Rights;
 use crate::state::attained_service::{size, step};
+use crate::state::planner_memory::Claim;
 use crate::state::usage::total;
 use crate::state::{Attempt, State, Workload};
 
@@ -73,6 +76,8 @@ pub(in crate::queue) struct Candidate<'a> {
     pub(super) cost: Cost,
     /// The end of its minimum run time, if that is still to come.
     pub(super) protected_until: Option<UnixMs>,
+    /// Whether it is a claim that owed gangs of other pools no longer wait for.
+    pub(in crate::queue) is_slow_claim: bool,
     /// Whether it is a victim of another gang of this plan.
     pub(super) is_taken: bool,
 }
@@ -91,6 +96,10 @@ pub(in crate::queue) struct PoolCandidates<'a> {
     pub(super) has_cpu_only: bool,
     /// Whether it exceeded an entitlement when the cluster was surveyed.
     pub(in crate::queue) borrows: bool,
+    /// Whether it has slow claims, and exceeds an entitlement once all its claims are bound.
+    pub(in crate::queue) will_borrow: bool,
+    /// The GPUs of its slow claims, in thousandths.
+    pub(in crate::queue) slowly_claimed_gpus: u64,
     /// Whether any has a share of a GPU.
     pub(in crate::queue) has_shares: bool,
     /// The lowest priority of its claims, and of its attempts.
@@ -109,6 +118,8 @@ pub(in crate::queue) struct Candidates<'a> {
     pool_indices: BTreeMap<&'a PoolName, usize>,
     /// By row: the indices of a candidate and of its share.
     by_node: Vec<SmallVec<[(u32, u32); 4]>>,
+    /// The indices of the slow claims.
+    pub(in crate::queue) slow_claims: Vec<usize>,
     /// The backfills, by the gang that they have bypassed.
     pub(super) backfills: BTreeMap<Uid, BTreeSet<usize>>,
     /// The members that other gangs of this plan have taken from elastic attempts, or all if the attempt ends.
@@ -164,12 +175,13 @@ impl<'a> Candidates<'a> {
 
     pub(in crate::queue) fn add_claim(
         &mut self,
-        state: &State,
+        PlanContext { state, now }: PlanContext<'_>,
         rows: &NodeRows,
         gang: &'a Workload,
-        placement: &[GroupPlacement],
+        claim: &Claim,
     ) {
-        let candidate = self.candidate(state, rows, gang, Kind::Claim, placement.to_vec().into());
+        let mut candidate = self.candidate(state, rows, gang, Kind::Claim, claim.placement.clone().into());
+        candidate.is_slow_claim = slow_from(gang, claim, now).is_some_and(|from| from <= now);
         self.all.push(candidate);
     }
 
@@ -194,6 +206,8 @@ impl<'a> Candidates<'a> {
                 has_members: false,
                 has_cpu_only: false,
                 borrows: false,
+                will_borrow: false,
+                slowly_claimed_gpus: 0,
                 has_shares: false,
                 lowest_claim: i32::MAX,
                 lowest_attempt: i32::MAX,
@@ -214,6 +228,7 @@ impl<'a> Candidates<'a> {
             members,
             cost: Cost { priority: workload.spec.priority, order: Reverse(workload.order), ..Cost::default() },
             protected_until: None,
+            is_slow_claim: false,
             is_taken: false,
         }
     }
@@ -238,6 +253,11 @@ impl<'a> Candidates<'a> {
             pool.gpus += candidate.total.gpu_milli;
             pool.largest = pool.largest.max(candidate.total.gpu_milli);
             pool.longest = pool.longest.max(candidate.cost.attained.0);
+            if candidate.is_slow_claim {
+                self.slow_claims.push(index);
+                pool.will_borrow = ledger.will_borrow(pool.name);
+                pool.slowly_claimed_gpus += candidate.total.gpu_milli;
+            }
             match candidate.kind {
                 Kind::Claim => pool.lowest_claim = pool.lowest_claim.min(candidate.cost.priority),
                 Kind::Member => pool.has_members = true,
@@ -262,6 +282,17 @@ impl<'a> Candidates<'a> {
     pub(super) fn is_entitled_elsewhere(&self, index: usize, pool: &PoolName) -> bool {
         let own = &self.pools[self.all[index].pool];
         own.name != pool && !own.borrows
+    }
+
+    /// Returns the indices of the slow claims that a gang may take over, and whether it has a right to their GPUs.
+    pub(in crate::queue) fn overtakable(&self, rights: &Rights<'_>) -> impl Iterator<Item = (usize, bool)> {
+        let may_yield = |claim: &&Candidate<'_>| {
+            !claim.is_taken && (self.pools[claim.pool].will_borrow || rights.may_strand(&claim.total))
+        };
+        self.slow_claims.iter().map(|index| &self.all[*index]).filter(may_yield).filter_map(|claim| {
+            let reason = rights.reason_for_claim(claim.workload, &claim.members, &NOTHING)?;
+            Some((claim.index, rights.frees_gpus(&reason)))
+        })
     }
 
     pub(in crate::queue) fn have_bypassed(&self, gang: Uid) -> bool {

@@ -19,6 +19,8 @@ pub(in crate::queue) struct Scope {
     pub(in crate::queue) own_pool: bool,
     /// Workloads of other pools that hold what it is entitled to.
     pub(in crate::queue) other_pools: bool,
+    /// Slow claims of other pools, whose gangs it could preempt once they are bound.
+    pub(in crate::queue) overtakes: bool,
 }
 
 impl Scope {
@@ -67,6 +69,16 @@ enum Right {
     Conditional,
     Full,
     CpuAndMemory,
+    /// The right to another pool's claim.
+    Claim {
+        frees_gpus: bool,
+    },
+}
+
+impl Right {
+    fn is_conditional(self) -> bool {
+        matches!(self, Self::Conditional | Self::Claim { .. })
+    }
 }
 
 impl Offers {
@@ -90,8 +102,13 @@ impl Offers {
                 all[*index] = Some(Right::Conditional);
             }
         }
+        if scope.overtakes {
+            candidates
+                .overtakable(rights)
+                .for_each(|(index, frees_gpus)| all[index] = Some(Right::Claim { frees_gpus }));
+        }
         let with = |is_conditional: bool| {
-            let is_wanted = move |right: Right| (right == Right::Conditional) == is_conditional;
+            let is_wanted = move |right: Right| right.is_conditional() == is_conditional;
             (0..).zip(&all).filter(move |(_, right)| right.is_some_and(is_wanted)).map(|(index, _)| index)
         };
         Self { in_order: with(true).chain(with(false)).collect(), rights: all }
@@ -99,13 +116,13 @@ impl Offers {
 
     pub(super) fn of(&self, candidate: &Candidate<'_>) -> Option<Offer> {
         let right = self.rights[candidate.index]?;
-        let is_unconditional = right != Right::Conditional;
+        let is_unconditional = !right.is_conditional();
         let protected_until = candidate.protected_until.filter(|_| is_unconditional);
         Some(Offer {
             tier: Tier { protected_until, is_unconditional, kind: candidate.kind },
             cost: candidate.cost,
             candidate: candidate.index,
-            frees_gpus: right != Right::CpuAndMemory,
+            frees_gpus: !matches!(right, Right::CpuAndMemory | Right::Claim { frees_gpus: false }),
         })
     }
 }

@@ -12,9 +12,9 @@ use protocol::pool::{Amounts, Resource};
 use super::candidates::{Candidates, Kind};
 use super::scope::Offer;
 use crate::quota::ledger::{PoolAmounts, of};
-use crate::quota::reclaim::{Rights, is_gpu};
+use crate::quota::reclaim::Rights;
+use crate::state::Workload;
 use crate::state::usage::holds;
-use crate::state::{PreemptionReason, Workload};
 
 /// A selected victim.
 pub(in crate::queue) struct Pick<'a> {
@@ -49,16 +49,12 @@ impl Pick<'_> {
     /// Returns whether it may be preempted after others of its pool that hold `released`.
     fn is_allowed(&self, rights: &Rights<'_>, released: &Amounts) -> bool {
         let reason = match self.kind() {
-            Kind::Claim => return true,
+            Kind::Claim if self.workload.pool == rights.by.pool => return true,
+            Kind::Claim => rights.reason_for_claim(self.workload, &self.members, released),
             Kind::Member => rights.reason_for_members(self.workload, &self.members, released),
             Kind::Attempt => rights.reason(self.workload, released),
         };
-        let is_for_gpus = || self.offer.frees_gpus && rights.needs.of(&Resource::Gpu) > 0;
-        reason.is_some_and(|reason| match reason {
-            PreemptionReason::StrandsGpus => !is_for_gpus(),
-            PreemptionReason::OverEntitlement { resource, .. } => is_gpu(&resource) || !is_for_gpus(),
-            _ => true,
-        })
+        reason.is_some_and(|reason| !self.offer.frees_gpus || rights.frees_gpus(&reason))
     }
 }
 
@@ -67,6 +63,8 @@ pub(super) struct Selection<'s, 'a> {
     pub(super) picks: Vec<Pick<'a>>,
     /// The resources that pools give up.
     pub(super) released: PoolAmounts,
+    /// The part of it that is only claimed. Claims go first, and the rights to attempts don't depend on them.
+    unclaimed: PoolAmounts,
     /// The clusters and candidates of the picks.
     picked: BTreeSet<(usize, usize)>,
     /// The index of each pool's largest victim.
@@ -85,6 +83,7 @@ impl<'s, 'a> Selection<'s, 'a> {
             rights,
             picks: vec![],
             released: PoolAmounts::new(),
+            unclaimed: PoolAmounts::new(),
             picked: BTreeSet::new(),
             largest: BTreeMap::new(),
             removed: BTreeMap::new(),
@@ -129,9 +128,15 @@ impl<'s, 'a> Selection<'s, 'a> {
     pub(super) fn spare(&mut self, index: usize, is_spared: bool) {
         let pick = &mut self.picks[index];
         pick.is_spared = is_spared;
+        let count = |sums: &mut PoolAmounts| {
+            let sum = sums.entry(pick.workload.pool.clone()).or_default();
+            if is_spared { sum.take_all(&pick.held) } else { sum.add_all(&pick.held) }
+        };
         if !self.rights.moves {
-            let released = self.released.entry(pick.workload.pool.clone()).or_default();
-            if is_spared { released.take_all(&pick.held) } else { released.add_all(&pick.held) }
+            count(&mut self.released);
+        }
+        if pick.kind() == Kind::Claim {
+            count(&mut self.unclaimed);
         }
         if pick.workload.spec.elastic().next().is_some() {
             let removed = self.removed.entry(pick.workload.uid).or_default();
@@ -175,16 +180,23 @@ impl<'s, 'a> Selection<'s, 'a> {
     }
 
     fn allows(&self, pick: &Pick<'_>) -> bool {
-        let released = of(&self.released, &pick.workload.pool);
+        let unclaimed = of(&self.unclaimed, &pick.workload.pool);
+        if pick.kind() == Kind::Claim {
+            return pick.is_allowed(self.rights, unclaimed);
+        }
+        let mut released = Cow::Borrowed(of(&self.released, &pick.workload.pool));
+        if !unclaimed.is_empty() {
+            released.to_mut().take_all(unclaimed);
+        }
         let goes_last = self.is_largest(pick) || !pick.offer.tier.is_unconditional;
         let Some(largest) = pick.largest_before.filter(|_| !goes_last).map(|index| &self.picks[index]) else {
-            let mut others = Cow::Borrowed(released);
+            let mut others = released;
             if let Some(own) = self.removed.get(&pick.workload.uid).filter(|_| self.merges_members) {
                 others.to_mut().take_all(&holds(own));
             }
             return pick.is_allowed(self.rights, &others);
         };
-        let mut earlier = released.clone();
+        let mut earlier = released.into_owned();
         earlier.take_all(&largest.held);
         let is_allowed = pick.is_allowed(self.rights, &earlier);
         earlier.add_all(&pick.held);
@@ -210,7 +222,9 @@ impl<'s, 'a> Selection<'s, 'a> {
             )
         });
         let mut released = PoolAmounts::new();
-        for picks in self.picks.chunk_by(|one, other| one.workload.uid == other.workload.uid) {
+        let by_workload = self.picks.chunk_by(|one, other| one.workload.uid == other.workload.uid);
+        // No command names claims, so they are not checked again.
+        for picks in by_workload.filter(|picks| picks[0].kind() != Kind::Claim) {
             let released = released.entry(picks[0].workload.pool.clone()).or_default();
             if !picks.iter().all(|pick| pick.is_allowed(self.rights, released)) {
                 return None;

@@ -130,7 +130,7 @@ impl Oracle {
         let snapshot = Snapshot::new(&self.fleet, state, now_ms);
         self.claims.observe(&snapshot);
         self.reservations.observe(&snapshot)?;
-        self.handovers.observe(&snapshot, &self.claims)?;
+        self.handovers.observe(&snapshot, &self.claims, self.reclaim_after_ms)?;
         self.idle.observe(&snapshot, &self.claims)?;
         self.debts.observe(&snapshot, &self.claims, &self.handovers, self.reclaim_after_ms)
     }

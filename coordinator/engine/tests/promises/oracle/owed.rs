@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use protocol::ids::{PoolName, Uid};
-use protocol::pool::{Amounts, WithinPool};
+use protocol::pool::{Amounts, Resource, WithinPool};
 use protocol::workload::Preemptible;
 
 use super::claims::Claims;
@@ -105,11 +105,26 @@ fn witness<'a>(
         WithinPool::Never if snapshot.is_entitled(job.pool(), &snapshot.held, &job.demand()) => &[Right::Entitlement],
         WithinPool::Never => return None,
     };
-    let rivals = &claims.rivals_of(job);
     rights.iter().find_map(|&right| {
+        let mut rivals = claims.rivals_of(job);
+        rivals.retain(|claim| right != Right::Entitlement || !would_be_reclaimed(snapshot, &claim.job, job));
+        let rivals = &rivals;
         let question = Question { snapshot, job, right, used: &snapshot.used_later, ahead: &ahead.unclaimed, rivals };
         Some((right, question.witness()?.into_iter().map(|index| &snapshot.running[index]).collect()))
     })
+}
+
+/// Returns true if a claimant is no obstacle to an owed job, because its pool would borrow GPUs with it.
+fn would_be_reclaimed(snapshot: &Snapshot, claimant: &Job, owed: &Job) -> bool {
+    let pool = claimant.pool();
+    let reserves_models = spec(snapshot.state, pool).resources.0.keys().any(|one| matches!(one, Resource::Model(_)));
+    let held = snapshot.held_later.of(pool, &Resource::Gpu) + claimant.demand().of(&Resource::Gpu);
+    pool != owed.pool()
+        && claimant.workload.spec.preemptible == Preemptible::Yes
+        && claimant.uses_gpus()
+        && owed.uses_gpus()
+        && !reserves_models
+        && held > snapshot.entitled.of(pool, &Resource::Gpu)
 }
 
 /// Returns whether a pool's reservation covers a non-preemptible job together with the others.

@@ -9,10 +9,12 @@ use engine::state::{Attempt, Workload};
 use engine::{Phase, State};
 use protocol::control::{AttemptReport, AttemptState};
 use protocol::ids::Uid;
+use protocol::pool::{Amounts, Resource};
+use protocol::workload::Preemptible;
 
 use super::claims::Claims;
 use super::quotas::{path, spec};
-use super::snapshot::{Snapshot, Tenant};
+use super::snapshot::{Job, Snapshot, Tenant};
 use super::{Promise, SLACK_MS, Trial, Violation};
 
 /// Preemptions for one gang that are this close count as one, because many victims take several commands.
@@ -26,13 +28,19 @@ struct Handover {
     decided_ms: u64,
     /// When an attempt for which it may wait was last seen.
     blocked_ms: u64,
-    /// Whether a higher priority may have taken its place, or something has failed.
+    /// Whether a higher priority or an owed job may have taken its place, or something has failed.
     is_excused: bool,
+    /// The jobs of other pools that may overtake it. They excuse it only once they get capacity, or room is coming.
+    owed_rivals: BTreeSet<Uid>,
 }
 
 impl Handover {
     fn yields_to(&self, other: &Workload) -> bool {
         other.pool == self.workload.pool && other.spec.priority > self.workload.spec.priority
+    }
+
+    fn may_lose_to(&self, other: &Workload) -> bool {
+        self.yields_to(other) || self.owed_rivals.contains(&other.uid)
     }
 }
 
@@ -64,7 +72,7 @@ impl Handovers {
 
     pub fn bound(&mut self, workload: &Workload) -> Option<Trial> {
         for handover in self.pending.values_mut() {
-            handover.is_excused |= handover.yields_to(workload);
+            handover.is_excused |= handover.may_lose_to(workload);
         }
         self.pending.remove(&workload.uid).filter(|handover| !handover.is_excused).map(|handover| handover.trial)
     }
@@ -73,7 +81,7 @@ impl Handovers {
         let now_ms = state.now.0;
         let gang = &preemption.by;
         for handover in self.pending.values_mut() {
-            handover.is_excused |= handover.yields_to(&state.workloads[gang]);
+            handover.is_excused |= handover.may_lose_to(&state.workloads[gang]);
         }
         if let Some(first) = self.pending.get(&preemption.by_uid)
             && !first.is_excused
@@ -87,7 +95,14 @@ impl Handovers {
         let moving = preemption.victims.iter().filter(|_| preemption.moves).map(|victim| (&victim.key, Trial::Moved));
         for (key, trial) in moving.chain([(gang, Trial::Handover)]) {
             let Some(workload) = state.workloads.get(key).cloned() else { continue };
-            let handover = Handover { workload, trial, decided_ms: now_ms, blocked_ms: now_ms, is_excused: false };
+            let handover = Handover {
+                workload,
+                trial,
+                decided_ms: now_ms,
+                blocked_ms: now_ms,
+                is_excused: false,
+                owed_rivals: BTreeSet::new(),
+            };
             self.pending.insert(handover.workload.uid, handover);
         }
         let shrunk = preemption.shrinks.iter().map(|shrink| (shrink.uid, &shrink.key));
@@ -101,7 +116,7 @@ impl Handovers {
         Ok(())
     }
 
-    pub fn observe(&mut self, snapshot: &Snapshot, claims: &Claims) -> Result<(), Violation> {
+    pub fn observe(&mut self, snapshot: &Snapshot, claims: &Claims, reclaim_after_ms: u64) -> Result<(), Violation> {
         let Snapshot { state, now_ms, .. } = *snapshot;
         self.pending.retain(|uid, handover| {
             let workload = state.workload(&handover.workload.key).filter(|workload| workload.uid == *uid);
@@ -116,6 +131,10 @@ impl Handovers {
             handover.is_excused |= snapshot.waiting.iter().filter(|job| handover.yields_to(&job.workload)).any(|job| {
                 job.sites.iter().any(|site| snapshot.fleet.may_fit(&job.gang, site, |node| snapshot.used_later[node]))
             });
+            if now_ms >= handover.decided_ms + SAME_DECISION_MS {
+                handover.owed_rivals.extend(owed_rivals(snapshot, claims, *uid, reclaim_after_ms));
+            }
+            handover.is_excused |= handover.owed_rivals.iter().any(|rival| claims.includes(*rival));
             if oldest_stop_ms.is_some_and(|at_ms| at_ms <= handover.decided_ms + SAME_DECISION_MS) {
                 handover.blocked_ms = now_ms;
             }
@@ -132,6 +151,32 @@ impl Handovers {
         self.pending.retain(|uid, _| !lapsed.contains(uid));
         Ok(())
     }
+}
+
+/// Returns the jobs of other pools that have waited for the reclaim delay within their entitlements, and could preempt
+/// a claimant as soon as that is bound.
+fn owed_rivals(snapshot: &Snapshot, claims: &Claims, claimant: Uid, reclaim_after_ms: u64) -> Vec<Uid> {
+    let own = claims.all().map(|claim| &claim.job).find(|job| job.workload.uid == claimant);
+    let Some(own) = own.filter(|job| job.workload.spec.preemptible == Preemptible::Yes) else { return vec![] };
+    let mut claimed = Amounts::default();
+    let of_pool = claims.all().filter(|claim| claim.job.pool() == own.pool());
+    of_pool.for_each(|claim| claimed.add_all(&claim.job.needs_at_most()));
+    let borrows = !snapshot.is_entitled(own.pool(), &snapshot.held_later, &claimed);
+    let strands = |job: &Job| {
+        let [theirs, ours] = [job.demand(), own.demand()];
+        let takes_more =
+            |other| ours.of(other) * theirs.of(&Resource::Gpu) > theirs.of(other) * ours.of(&Resource::Gpu);
+        let has_reservation = spec(snapshot.state, job.pool()).resources.0.values().any(|quota| quota.reservation > 0);
+        (!own.uses_gpus() || has_reservation) && (takes_more(&Resource::Cpu) || takes_more(&Resource::Memory))
+    };
+    let rivals = snapshot.waiting.iter().filter(|job| {
+        job.pool() != own.pool()
+            && snapshot.now_ms >= job.workload.submitted_at.0 + reclaim_after_ms
+            && snapshot.is_entitled(job.pool(), &snapshot.held_later, &job.demand())
+            && job.sites.iter().any(|site| own.sites.iter().any(|other| other.0 == site.0))
+            && (borrows || strands(job))
+    });
+    rivals.map(|job| job.workload.uid).collect()
 }
 
 /// Returns a time before which these members were not asked to stop. The state has only the last of several shrinks.

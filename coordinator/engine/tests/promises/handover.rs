@@ -234,7 +234,7 @@ fn owed_gang_overtakes_a_handover_that_would_strand_its_gpus() {
 }
 
 #[test]
-fn owed_gang_leaves_a_handover_alone_if_it_has_other_victims() {
+fn owed_gang_prefers_victims_to_overtaking() {
     for lags in LAGS {
         let mut world = reserved_for_a(2, lags);
         world.pool("a", "gpu=8");

@@ -182,6 +182,32 @@ async fn killed_guard_leaves_no_ray_daemons() {
     assert_eq!(alive(order.attempt), Vec::<i32>::new());
 }
 
+fn command_line(pid: i32) -> String {
+    std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default()
+}
+
+async fn lost_head_fails_the_attempt() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut rig = Rig::new(dir.path());
+    set_up(&rig).await;
+    let started = dir.path().join("started");
+    let entrypoint = format!("touch {} && sleep 600", started.display());
+    let order = order(serde_json::json!({"ray": {"entrypoint": entrypoint, "head": {"cpu": "1", "memory": "1Gi"}}}), 1);
+    rig.runtime.start(CommandNumber(1), &order, &devices(&order)).await.unwrap();
+    runtime_support::eventually("the job runs", || started.exists()).await;
+    let is_raylet = |pid: &i32| command_line(*pid).contains("--raylet_socket_name=");
+    let raylet = alive(order.attempt).into_iter().find(is_raylet).unwrap();
+    for option in ["--runtime_env_agent_port=", "--metrics-agent-port=", "--metrics_export_port="] {
+        let port = command_line(raylet).split('\0').find_map(|word| word.strip_prefix(option)?.parse::<u16>().ok());
+        assert!(port.is_some_and(|port| port < 32_768), "{option}{port:?} is an ephemeral port");
+    }
+
+    // Like a raylet that gives up, it exits with 0.
+    assert!(std::process::Command::new("kill").arg(raylet.to_string()).status().unwrap().success());
+    let AttemptState::Failed { class, message, .. } = rig.ended().await else { panic!("not failed") };
+    assert_eq!(class, FailureClass::Infrastructure, "{message}");
+}
+
 fn main() {
     runtime_support::listed::run(
         Framework::Ray,
@@ -190,6 +216,7 @@ fn main() {
             recovered_job_reports_failure_reason,
             cluster_resizes_without_leftover_processes,
             killed_guard_leaves_no_ray_daemons,
+            lost_head_fails_the_attempt,
         ],
     );
 }

@@ -33,6 +33,10 @@ const OBJECT_STORE: u64 = 100_000_000;
 /// Time between SIGTERM and SIGKILL, in ms. Ray's daemons end well within it, and their data isn't
 /// worth a longer wait.
 const END_GRACE_MS: u64 = 3_000;
+/// The ports that a node picks long before it listens on them. By default they are ephemeral ports, which any outgoing
+/// connection can take meanwhile.
+const PORT_OPTIONS: [&str; 4] =
+    ["dashboard-agent-listen-port", "dashboard-agent-grpc-port", "runtime-env-agent-port", "metrics-export-port"];
 
 /// Installs Ray and returns the Python program of its environment.
 pub async fn install(cache: &Path, progress: Progress) -> Result<PathBuf, String> {
@@ -72,7 +76,7 @@ impl Cluster {
     ) -> std::io::Result<Process> {
         let Self { gcs, dashboard, .. } = self;
         let head = member.group.as_str() == "head";
-        let [agent] = free_ports()?;
+        let ports: [u16; PORT_OPTIONS.len()] = free_ports()?;
         let sockets = self.scratch.join(place);
         let address = if head { "-".to_owned() } else { format!("{ADDRESS}:{gcs}") };
         let mut argv = vec![shown(&self.python), shown(&self.node_program), shown(&sockets), address];
@@ -89,7 +93,8 @@ impl Cluster {
         } else {
             argv.push(format!("--address={ADDRESS}:{gcs}"));
         }
-        argv.extend(node_arguments(member, agent, self.resources.clone()));
+        argv.extend(node_arguments(member, self.resources.clone()));
+        argv.extend(PORT_OPTIONS.iter().zip(ports).map(|(option, port)| format!("--{option}={port}")));
         env.extend(self.env.clone());
         Ok(Process {
             name: member.name(),
@@ -272,13 +277,12 @@ fn shared_environment(layout: &Layout<'_>, python: &Path) -> BTreeMap<String, St
     .collect()
 }
 
-fn node_arguments(member: &Member, agent_port: u16, mut resources: Map<String, Value>) -> [String; 11] {
+fn node_arguments(member: &Member, mut resources: Map<String, Value>) -> [String; 10] {
     // Lets a task request a member of a group: resources={"GROUP": 0.01}.
     resources.entry(member.group.as_str()).or_insert(json!(1));
     [
         "--block".to_owned(),
         format!("--node-ip-address={ADDRESS}"),
-        format!("--dashboard-agent-listen-port={agent_port}"),
         // Each worker uses a port that the system chooses.
         "--min-worker-port=0".to_owned(),
         "--max-worker-port=0".to_owned(),

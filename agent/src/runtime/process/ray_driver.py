@@ -17,6 +17,7 @@ POLL_S = 0.25
 # Time for the head to start and the gang to join, and time that a running head may not respond.
 START_TIMEOUT_S = 180
 RESPONSE_TIMEOUT_S = 60
+HEAD_CHECK_S = 2
 TAIL_BYTES = 2048
 TAIL_LINES = 12
 # Ray's reasons for not starting a driver that come from the job's runtime environment or resources.
@@ -88,11 +89,20 @@ class Job:
                 self.write_status(problem)
             time.sleep(POLL_S)
 
-    def joined(self):
+    def raylets(self):
         nodes = self.request("/nodes?view=summary")
         if nodes is None:
             raise Unreachable("no list of nodes yet")
-        return sum(node["raylet"].get("state") == "ALIVE" for node in nodes["data"]["summary"])
+        return [node["raylet"] for node in nodes["data"]["summary"]]
+
+    def joined(self):
+        return sum(raylet.get("state") == "ALIVE" for raylet in self.raylets())
+
+    def check_head(self):
+        """The head's raylet supervises the job. If it gives up, `ray start` goes on, and the job's status never changes."""
+        for raylet in self.raylets():
+            if raylet.get("isHeadNode") and raylet.get("state") == "DEAD":
+                self.fail("infrastructure", f"Ray's head has ended: {raylet.get('stateMessage')}")
 
     def submit(self):
         """Submits the job. A response may get lost, so it checks for the job before it submits it again."""
@@ -121,12 +131,15 @@ class Job:
                 self.request("/api/packages/gcs/" + name, package=package)
 
     def follow(self):
-        last_response = time.monotonic()
+        last_response = last_check = time.monotonic()
         while True:
             self.copy_log()
             try:
                 info = self.request("/api/jobs/" + self.job["id"])
                 last_response = time.monotonic()
+                if info and not info.get("end_time") and last_response - last_check > HEAD_CHECK_S:
+                    last_check = last_response
+                    self.check_head()
             except Unreachable as error:
                 if time.monotonic() - last_response > RESPONSE_TIMEOUT_S:
                     self.fail("infrastructure", f"Ray's head does not respond any more: {error}")

@@ -76,7 +76,7 @@ pub(in crate::queue) struct Candidate<'a> {
     pub(super) cost: Cost,
     /// The end of its minimum run time, if that is still to come.
     pub(super) protected_until: Option<UnixMs>,
-    /// Whether it is a claim that owed gangs of other pools no longer wait for.
+    /// Whether it is a claim that takes so long that an owed gang of another pool may take it over.
     pub(in crate::queue) is_slow_claim: bool,
     /// Whether it is a victim of another gang of this plan.
     pub(super) is_taken: bool,

@@ -147,6 +147,7 @@ impl<'a> Query<'_, 'a> {
         } else {
             candidates.all.len() / 256
         };
+        *work += if scope.overtakes { candidates.slow_claims.len() / 4 } else { 0 };
         Offers::new(candidates, self.rights, scope)
     }
 }

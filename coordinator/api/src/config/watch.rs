@@ -11,6 +11,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::response::Response;
 use bytes::Bytes;
+use engine::State;
 use futures_util::stream;
 use protocol::ids::LogIndex;
 use serde_json::Value;
@@ -27,12 +28,15 @@ pub(crate) fn by_name(objects: impl IntoIterator<Item = Value>) -> BTreeMap<Stri
     objects.into_iter().map(|object| (name_of(&object).to_owned(), object)).collect()
 }
 
-/// Returns the error for a watch that would miss a change.
-pub(crate) fn expired(since: LogIndex, changed: LogIndex) -> ApiError {
-    ApiError::Expired(format!(
-        "pools, ownership rules, data locations or bindings changed at version {changed}, after version {since}: list again and watch from the \
-         list's version"
-    ))
+/// Checks that a watch from `since` would miss nothing. `changed` is the last change of `what` that left no trace.
+pub(crate) fn check_complete(state: &State, since: LogIndex, what: &str, changed: LogIndex) -> Result<(), ApiError> {
+    let changed = changed.max(state.first_version());
+    if since >= changed {
+        return Ok(());
+    }
+    Err(ApiError::Expired(format!(
+        "{what} changed at version {changed}, after version {since}: list again and watch from the list's version"
+    )))
 }
 
 /// Returns the version of the last change of any configuration object.

@@ -34,9 +34,7 @@ pub enum Cell {
     /// The number of keys in the maps of these names.
     Keys(&'static [&'static str]),
     Thousandths(&'static str),
-    /// The ports of a Service.
-    Ports,
-    Of(fn(&Value) -> &str),
+    Of(fn(&Value) -> String),
 }
 
 /// The form of a response.
@@ -207,7 +205,7 @@ fn table(columns: &[Column]) -> Value {
     let define = |name: &str, kind: &str, format: &str, is_wide: bool| json!({"name": name, "type": kind, "format": format, "description": "", "priority": u8::from(is_wide)});
     let own = columns.iter().map(|column| {
         let kind = match column.cell {
-            Cell::Text(_) | Cell::Ports | Cell::Of(_) => "string",
+            Cell::Text(_) | Cell::Of(_) => "string",
             Cell::Integer(_) | Cell::Count(_) | Cell::Keys(_) => "integer",
             Cell::Thousandths(_) => "number",
         };
@@ -233,11 +231,6 @@ fn row(columns: &[Column], included: RowObject, object: &Value) -> Value {
             whole if whole % 1000 == 0 => (whole / 1000).into(),
             part => (part as f64 / 1000.0).into(),
         },
-        Cell::Ports => {
-            let ports = at("/spec/ports").as_array().into_iter().flatten();
-            let ports = ports.map(|port| format!("{}/{}", port["port"], port["protocol"].as_str().unwrap_or_default()));
-            ports.collect::<Vec<_>>().join(",").into()
-        }
         Cell::Of(cell) => cell(object).into(),
     });
     let created = humantime::parse_rfc3339(metadata_text(object, "creationTimestamp"));

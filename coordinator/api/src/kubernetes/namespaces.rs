@@ -8,7 +8,6 @@ use axum::response::{IntoResponse, Response};
 use prost::Message;
 use protocol::access::Role;
 use protocol::ids::Namespace;
-use protocol::workload::CompanionKind;
 use serde_json::{Value, json};
 
 use super::call::Call;
@@ -53,11 +52,8 @@ fn read(view: &ConfigView<'_>, name: Option<&str>, page: &Page) -> Objects {
     let state = view.state();
     let sees = |namespace, pool| view.session.is_none_or(|session| session.sees_in(&state.pools, namespace, pool));
     let of_workloads = state.namespaces().filter(|namespace| sees(namespace, None));
-    let objects = [CompanionKind::ConfigMap, CompanionKind::Service].map(|kind| state.objects.all(kind, None));
-    let of_objects = objects.into_iter().flatten().filter_map(|(_, object)| {
-        let namespace = &object.written.namespace;
-        sees(namespace, object.pool.as_ref()).then_some(namespace)
-    });
+    let visible = state.objects.scopes().filter(|(namespace, pool)| sees(namespace, pool.as_ref()));
+    let of_objects = visible.map(|(namespace, _)| namespace);
     let mut names: Vec<&str> = match name {
         Some(name) => Vec::from_iter(Namespace::new(name).is_ok().then_some(name)),
         None => of_workloads.chain(of_objects).map(Namespace::as_str).chain(["default"]).collect(),

@@ -17,7 +17,7 @@ use super::read::Lister;
 use super::selector::Selector;
 use super::{objects, workloads};
 use crate::client::Client;
-use crate::config::watch::{ConfigWatcher, by_name, expired, last_change};
+use crate::config::watch::{ConfigWatcher, by_name, check_complete, last_change};
 use crate::errors::ApiError;
 use crate::http::websocket::WebSocket;
 use crate::watch::{self, EventWriter, WatchStart, WholeWorkloads};
@@ -103,10 +103,7 @@ async fn of_configuration(
                 // Deleted objects are not kept, but the others tell whether they have changed.
                 let catches_up = state.level >= Level(4) && !format.is_legacy();
                 let unknown = if catches_up { state.metadata.last_deletion } else { last_change(view) };
-                let unknown = unknown.max(state.first_version());
-                if since < unknown {
-                    return Err(expired(since, unknown));
-                }
+                check_complete(state, since, "pools, ownership rules, data locations or bindings", unknown)?;
                 let mut changed = if format.is_legacy() { vec![] } else { everything.all(view) };
                 changed.retain(|object| version_of(object) > since);
                 changed.sort_by_key(version_of);
@@ -122,7 +119,7 @@ async fn of_configuration(
                 changed.iter().map(line).collect()
             }
         };
-        Ok((sent, state.applied, pending))
+        Ok::<_, ApiError>((sent, state.applied, pending))
     };
     let (sent, applied, pending) = api.read_aside(call.params.consistency()?, begin).await??;
     if let Start::After(since) = start {

@@ -33,6 +33,9 @@ pub struct StoredObjects {
     by_owner: OrdSet<(Uid, String)>,
     #[n(skip)]
     bytes: OrdMap<Namespace, u64>,
+    /// The number of objects by namespace and pool, which decide who may see them.
+    #[n(skip)]
+    by_scope: OrdMap<(Namespace, Option<PoolName>), u64>,
 }
 
 /// A ConfigMap or a Service.
@@ -131,6 +134,11 @@ impl StoredObjects {
         self.by_key.is_empty()
     }
 
+    /// Returns the namespaces that have objects, once for each pool of those.
+    pub fn scopes(&self) -> impl Iterator<Item = &(Namespace, Option<PoolName>)> {
+        self.by_scope.keys()
+    }
+
     /// Returns true if this many more bytes are within the limits.
     pub(crate) fn has_room(&self, namespace: &Namespace, added: u64) -> bool {
         let own = self.bytes.get(namespace).copied().unwrap_or(0);
@@ -144,6 +152,7 @@ impl StoredObjects {
         self.take(&key);
         *self.bytes.entry(object.written.namespace.clone()).or_default() += object.written.stored_bytes();
         self.by_owner.extend(object.written.owner.map(|owner| (owner, key.clone())));
+        *self.by_scope.entry((object.written.namespace.clone(), object.pool.clone())).or_default() += 1;
         self.by_key.insert(key, object);
     }
 
@@ -152,6 +161,10 @@ impl StoredObjects {
         let written = &object.written;
         let rest = self.bytes.remove(&written.namespace).unwrap_or(0).saturating_sub(written.stored_bytes());
         self.bytes.extend((rest > 0).then(|| (written.namespace.clone(), rest)));
+        let scope = (written.namespace.clone(), object.pool.clone());
+        if let Some(count @ 2..) = self.by_scope.remove(&scope) {
+            self.by_scope.insert(scope, count - 1);
+        }
         written.owner.and_then(|owner| self.by_owner.remove(&(owner, key.to_owned())));
     }
 

@@ -31,7 +31,7 @@ impl Kind {
             let cell = match &column.field {
                 Some(field) if column.number => Cell::Integer(field.as_str()),
                 Some(field) => Cell::Text(field.as_str()),
-                None if definition.hook == Some(Hook::Job) => Cell::Of(job_phase),
+                None if definition.hook == Some(Hook::Job) => Cell::Of(|job| job_phase(job).into()),
                 None => Cell::Text(PHASE_FIELD),
             };
             Column { name: &column.name, cell, is_wide: column.wide }

@@ -93,7 +93,14 @@ const SCHEDULED: Kind = Kind {
     ..NATIVE
 };
 
-const SUSPEND: Column = Column { name: "Suspend", cell: Cell::Of(suspend_word), is_wide: false };
+fn ports_of_service(service: &serde_json::Value) -> String {
+    let ports = service["spec"]["ports"].as_array().into_iter().flatten();
+    let ports = ports.map(|port| format!("{}/{}", port["port"], port["protocol"].as_str().unwrap_or_default()));
+    ports.collect::<Vec<_>>().join(",")
+}
+
+const SUSPEND: Column =
+    Column { name: "Suspend", cell: Cell::Of(|object| suspend_word(object).into()), is_wide: false };
 
 const CONFIGURATION: Kind =
     Kind { short_names: &[], categories: &["tidewater"], verbs: OF_CONFIGURATION, selectable: &[], ..WORKLOAD };
@@ -231,7 +238,7 @@ static OWN: [Kind; 16] = [
         columns: &[
             column("Status", "/status/phase"),
             column("Group", "/metadata/labels/tidewater.dev~1group"),
-            Column { name: "Cluster", cell: Cell::Of(cluster_of_pod), is_wide: false },
+            Column { name: "Cluster", cell: Cell::Of(|pod| cluster_of_pod(pod).into()), is_wide: false },
             wide(column("Node", "/spec/nodeName")),
         ],
         selectable: &["status.phase", "spec.nodeName"],
@@ -282,7 +289,7 @@ static OWN: [Kind; 16] = [
         columns: &[
             column("Type", "/spec/type"),
             column("Cluster-IP", "/spec/clusterIP"),
-            Column { name: "Port(s)", cell: Cell::Ports, is_wide: false },
+            Column { name: "Port(s)", cell: Cell::Of(ports_of_service), is_wide: false },
         ],
         selectable: &["spec.type"],
         ..CORE

@@ -19,6 +19,7 @@ use super::super::selector::Selector;
 use super::super::watch::Start;
 use super::{Selection, shown};
 use crate::Api;
+use crate::config::watch::check_complete;
 use crate::errors::ApiError;
 
 pub async fn watch(call: &Call, selector: Selector, start: Start) -> Result<Response, ApiError> {
@@ -49,12 +50,8 @@ fn first_lines(state: &State, selection: &Selection, format: Format, start: Star
             let all = selection.all(state, "").map(|(_, object)| format.line("ADDED", &shown(object)));
             Ok(all.chain(marks_end.then(|| format.end_of_initial_events(state.applied))).collect())
         }
-        Start::After(since) if since < state.objects.last_deletion.max(state.first_version()) => {
-            Err(ApiError::Expired(format!(
-                "some changes since version {since} are no longer available: list again and watch from the list's version"
-            )))
-        }
         Start::After(since) => {
+            check_complete(state, since, "ConfigMaps or Services", state.objects.last_deletion)?;
             let all = selection.kind.into_iter().flat_map(|kind| state.objects.all(kind, selection.namespace.as_ref()));
             let changed = all.map(|(_, object)| object).filter(|object| object.version > since);
             // An older object that does not match may have matched before.

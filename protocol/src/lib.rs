@@ -8,6 +8,7 @@
 
 pub mod access;
 pub mod api;
+pub mod budget;
 pub mod capacity;
 pub mod code;
 pub mod codec;
@@ -31,6 +32,7 @@ pub mod private_file;
 pub mod progress;
 #[cfg(feature = "quic")]
 pub mod quic;
+pub mod readings;
 #[cfg(feature = "relay")]
 pub mod relay;
 pub mod resources;

@@ -59,6 +59,7 @@ fn cause(cause: &WaitCause) -> String {
         other @ (WaitCause::Dependencies { .. }
         | WaitCause::Companion { .. }
         | WaitCause::Held
+        | WaitCause::OverBudget { .. }
         | WaitCause::InDoubt { .. }
         | WaitCause::UnknownData { .. }
         | WaitCause::NoTokens) => other.to_string(),

@@ -34,6 +34,7 @@
 //! | | | cordons and drains of nodes |
 //! | | | schedules |
 //! | | | stored ConfigMaps and Services; finalizers; applications of `spark-submit` |
+//! | | | accounts of usage; budgets |
 
 use std::fmt;
 

@@ -9,6 +9,7 @@
 //! commands. `apply` checks these again.
 
 pub mod access;
+pub mod accounting;
 mod activity;
 pub mod ahead;
 pub mod capacity;

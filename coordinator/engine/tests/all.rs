@@ -5,6 +5,7 @@
 
 mod activity;
 mod bounded_waiting;
+mod budgets;
 mod claims;
 mod clouds;
 mod consolidation;

@@ -3,9 +3,10 @@
 
 use std::sync::Arc;
 
+use engine::accounting::PageChanges;
 use engine::commands::{Applied, Gone, Remains};
 use engine::state::{ArchivedWorkload, State, Workload, prefetching};
-use protocol::codec::{append_record, decode_record};
+use protocol::codec::{append_record, decode_record, encode_record};
 
 use crate::handle::DeletedWorkload;
 use crate::raft::store::{ArchiveReadError, ArchiveReader, ArchivedRecord};
@@ -39,7 +40,7 @@ pub fn archived(archive_reader: &ArchiveReader, numbers: &[u64]) -> Result<Vec<O
     records.map(read).collect()
 }
 
-/// Lets `archive` store the workloads that a command archived and delete the records that it
+/// Lets `archive` store the workloads and pages that a command archived and delete the records that it
 /// deleted. Returns the deleted workloads, for watchers.
 ///
 /// # Errors
@@ -49,15 +50,18 @@ pub fn store_archived<E>(
     archive: impl FnOnce(Vec<ArchivedRecord>, &[u64]) -> Result<Vec<Option<Vec<u8>>>, E>,
 ) -> Result<Vec<DeletedWorkload>, E> {
     let (archived, gone) = (std::mem::take(&mut applied.archived), std::mem::take(&mut applied.gone));
-    let dropped: Vec<u64> = gone.iter().filter_map(number).collect();
+    let PageChanges { sealed, expired } = std::mem::take(&mut applied.pages);
+    let dropped: Vec<u64> = gone.iter().filter_map(number).chain(expired).collect();
     let mut remains = vec![];
-    if !archived.is_empty() || !dropped.is_empty() {
+    if !archived.is_empty() || !dropped.is_empty() || sealed.is_some() {
         let encode = |ArchivedWorkload { number, workload }: ArchivedWorkload| {
             let mut record = Vec::with_capacity(1024);
             append_record(&mut record, &*workload).expect("a workload may be as large as it is");
             (number, record)
         };
-        remains = archive(prefetching(archived, |archived| &archived.workload).map(encode).collect(), &dropped)?;
+        let page = sealed.map(|sealed| (sealed.number, encode_record(&sealed.page).expect("a page has no size limit")));
+        let records = prefetching(archived, |archived| &archived.workload).map(encode).chain(page);
+        remains = archive(records.collect(), &dropped)?;
     }
     let mut remains = remains.into_iter();
     let deleted = |gone: Gone| {

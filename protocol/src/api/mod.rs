@@ -3,6 +3,7 @@
 mod audit;
 pub mod dashboard;
 mod forecast;
+pub mod history;
 pub mod host;
 mod metadata;
 mod nodes;

@@ -13,6 +13,7 @@ use record::Record;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, de};
 
+use crate::budget::Budget;
 use crate::ids::{Namespace, PoolName};
 use crate::resources::{BadAmount, Cpu, Gpus, Memory, Span};
 use crate::sku::Sku;
@@ -475,6 +476,10 @@ pub struct PoolSpec {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[n(7, default, level = 7)]
     pub priority_classes: BTreeMap<String, i32>,
+    /// How many GPU-hours, or how much money, it and its users may spend in a period.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[n(8, default, level = 7)]
+    pub budgets: Vec<Budget>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -484,7 +489,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 impl PoolSpec {
     /// Returns all errors that can be found without other pools.
     pub fn problems(&self) -> Vec<SpecError> {
-        let mut found = Vec::new();
+        let mut found = crate::budget::problems(&self.budgets);
         let mut bad = |field: String, problem: String| found.push(SpecError { field, problem });
         let named = self.resources.0.len();
         if named > MAX_RESOURCES {

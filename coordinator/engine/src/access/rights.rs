@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use protocol::access::{BindingSpec, Principal, Role};
+use protocol::budget::Budget;
 use protocol::ids::{Namespace, PoolName};
 use protocol::pool::PoolSpec;
 
@@ -110,7 +111,8 @@ impl Rights {
             (Some(current), Some(new)) if current.parent == new.parent => {
                 // These take from its siblings, or decide who else may, so a binding for the pool itself is not enough.
                 let is_within = (&current.resources, current.max_grace_period, &current.access.admin)
-                    == (&new.resources, new.max_grace_period, &new.access.admin);
+                    == (&new.resources, new.max_grace_period, &new.access.admin)
+                    && own_budgets(current).eq(own_budgets(new));
                 manage(if is_within || is_named(name) { Some(name) } else { new.parent.as_ref() })
             }
             (current, new) => current.into_iter().chain(new).try_for_each(|spec| manage(spec.parent.as_ref())),
@@ -148,6 +150,11 @@ impl Rights {
         let grants = |binding: &Arc<AccessBinding>| binding.spec.role >= role && covers(&binding.spec, target, pools);
         self.0.iter().position(|(user, bindings)| !user.is_admin && !bindings.iter().any(grants))
     }
+}
+
+/// Returns the budgets of a pool as a whole. How its users divide these is up to its own admins.
+fn own_budgets(spec: &PoolSpec) -> impl Iterator<Item = &Budget> {
+    spec.budgets.iter().filter(|budget| budget.user.is_none())
 }
 
 fn covers(spec: &BindingSpec, target: Target<'_>, pools: &Pools) -> bool {

@@ -31,7 +31,7 @@ pub fn forecast(
         return Some(Forecast { text: format!("its next task: {}", next.text), ..next });
     }
     let now = state.now.max(at);
-    if !workload.is_in_queue() || workload.spec.hold {
+    if !workload.is_in_queue() || workload.spec.hold || workload.is_over_budget {
         let text = explain(&state, &capacity, &memory, at, key).map(|e| e.summary).unwrap_or_default();
         return Some(Forecast::of_none(text));
     }

@@ -7,6 +7,7 @@ use protocol::ids::{ClusterName, DataName, Namespace, PoolName, Uid, WorkloadKey
 use smallvec::SmallVec;
 
 use super::{Outcome, Refusal};
+use crate::accounting::PageChanges;
 use crate::effects::Effect;
 use crate::state::{ArchivedWorkload, Workload};
 
@@ -23,6 +24,8 @@ pub struct Applied {
     pub gone: Vec<Gone>,
     /// Workloads that left memory: the caller must store them.
     pub archived: Vec<ArchivedWorkload>,
+    /// Pages of the accounts that the caller must store or delete.
+    pub pages: PageChanges,
 }
 
 /// The names of objects that were created, changed or deleted, for watchers.

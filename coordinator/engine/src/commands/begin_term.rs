@@ -14,6 +14,9 @@ impl CommandContext<'_> {
             return Err(Refusal::OldTerm { term, current });
         }
         self.state.term = term;
+        if self.state.accounts.losses.last().is_some_and(|loss| loss.until.is_none()) {
+            self.state.accounts.extend_loss(self.now);
+        }
         Ok(Outcome::Done)
     }
 }

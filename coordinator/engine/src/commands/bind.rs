@@ -77,6 +77,9 @@ fn check_workload(workload: &Workload, binding: &Binding, now: UnixMs) -> Result
     if workload.spec.hold {
         return Err("it is on hold".into());
     }
+    if workload.is_over_budget {
+        return Err("its budget is used up".into());
+    }
     if workload.spec.awaited_spark_properties().is_some() {
         return Err("its executors are not known yet".into());
     }

@@ -12,6 +12,7 @@ use protocol::ids::{
 };
 
 use super::{Applied, ChangedKeys, Gone, Outcome, Refusal, Remains};
+use crate::accounting::PageChanges;
 use crate::effects::Effect;
 use crate::lifecycle::Phase;
 use crate::state::{ArchivedWorkload, State, TaskSummary, Workload};
@@ -103,9 +104,10 @@ impl<'a> CommandContext<'a> {
     }
 
     pub(super) fn finish(self, outcome: Result<Outcome, Refusal>) -> Applied {
-        let Self { effects, mut changed, gone, archived, .. } = self;
+        let Self { state, effects, mut changed, gone, archived, .. } = self;
         changed.sort();
-        Applied { outcome, effects, changed, gone, archived }
+        let pages = if outcome.is_ok() { state.seal_accounts() } else { PageChanges::default() };
+        Applied { outcome, effects, changed, gone, archived, pages }
     }
 
     /// Changes a workload, and updates its parent or schedule, its tasks and the workloads that depend on it.

@@ -11,7 +11,9 @@ impl CommandContext<'_> {
     pub(super) fn delete_pool(&mut self, name: &PoolName) -> Result<Outcome, Refusal> {
         let live = self.state.usage(name).map_or(0, |usage| usage.live);
         self.state.pools.check_delete(name, live)?;
+        self.state.accounts.delete_pool(name, &self.state.pools, self.now);
         self.state.pools.remove(name, self.index);
+        self.review_budgets();
         self.remove_metadata(POOL_KIND, name.as_str());
         self.pool_changed(name);
         Ok(Outcome::Done)

@@ -130,6 +130,10 @@ impl CommandContext<'_> {
             Command::Edit(edit) => self.edit(edit),
             Command::LabelCluster { cluster, metadata, expect } => self.label_cluster(cluster, metadata, *expect),
             Command::LiftQuarantine { cluster, node } => self.lift_quarantine(cluster, node),
+            Command::ReviewBudgets => {
+                self.review_budgets();
+                Ok(Outcome::Done)
+            }
             Command::SetRetention { period } => {
                 self.state.retention = *period;
                 Ok(Outcome::Done)

@@ -69,6 +69,9 @@ impl CommandContext<'_> {
 
     fn admit(&mut self, info: &ClusterInfo, incarnation: Incarnation, last_command: CommandNumber) {
         let now = self.now;
+        if self.state.clusters.contains_key(&info.name) && self.state.is_restored_without(&info.name) {
+            self.state.accounts.extend_loss(now);
+        }
         let before = self.state.removed.remove(&info.name).map(|removal| removal.last_command);
         let joined = self.state.clusters.entry(info.name.clone()).or_insert_with(|| Cluster {
             info: info.clone(),
@@ -81,12 +84,16 @@ impl CommandContext<'_> {
             suspects: Default::default(),
             node_cordons: Default::default(),
         });
+        let has_new_prices = joined.info.prices != info.prices;
         joined.info = info.clone();
         joined.incarnation = incarnation;
         // A number that the agent has seen is never used again.
         joined.last_command = joined.last_command.max(last_command).max(before.unwrap_or_default());
         joined.lost_since = None;
         self.cluster_changed(&info.name);
+        if has_new_prices {
+            self.state.account_for_cluster(&info.name);
+        }
     }
 
     /// Applies the agent's reports. Returns the attempts that belong to no live workload.

@@ -75,6 +75,7 @@ mod report;
 mod rerun;
 mod reschedule;
 mod resume;
+mod review_budgets;
 mod revise;
 mod revoke;
 mod runs;
@@ -493,6 +494,9 @@ pub enum Command {
         /// Its new manifest and objects.
         application: Arc<WorkloadSpec>,
     },
+    /// Compares all budgets with what has been spent until now.
+    #[n(97, level = 7)]
+    ReviewBudgets,
     /// Cordons, drains or reopens a node.
     #[n(60, level = 7)]
     CordonNode {

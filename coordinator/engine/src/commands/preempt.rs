@@ -82,6 +82,9 @@ fn check<'p>(state: &State, preemption: &'p Preemption) -> Result<(Vec<Preemptio
     if by.spec.hold {
         return Err("the workload is on hold".into());
     }
+    if by.is_over_budget {
+        return Err("the workload's budget is used up".into());
+    }
     let held = held_in(state, &preemption.clusters);
     let entitled = match &preemption.entitlements {
         Some(planned) if planned.version == state.pools.version => planned.by_pool.clone(),

@@ -13,6 +13,9 @@ impl CommandContext<'_> {
         if to >= Level(7) && self.state.term == Term(0) && self.state.submitted == 0 {
             self.state.retention = Some(crate::retention::DEFAULT);
         }
+        if to >= Level(7) && !self.state.accounts.is_kept {
+            self.state.begin_accounts();
+        }
         self.state.level = self.state.level.max(to);
         Ok(Outcome::Done)
     }

@@ -41,7 +41,7 @@ fn every_cure(waiting: &Waiting, now: UnixMs) -> Vec<String> {
         WaitCause::NoTokens => {
             vec!["a coordinator issues workload tokens (--workload-issuer), or spec.tokens is removed".to_owned()]
         }
-        WaitCause::BeingPlaced | WaitCause::Held => vec![],
+        WaitCause::BeingPlaced | WaitCause::Held | WaitCause::OverBudget { .. } => vec![],
         WaitCause::BehindOthers { first, .. } => {
             let mut cures = vec![format!("{first}, which is ahead of it, starts or is cancelled")];
             let until = waiting.candidates.iter().filter_map(|c| match c.obstacle.as_deref() {

@@ -52,13 +52,14 @@ pub fn explain_workload(
     let is_held = workload.phase == Phase::Queued && workload.spec.hold;
     // Released clients can't parse a new cause, so only the summary describes this wait.
     let awaits_objects = workload.awaits_objects(now);
-    let waiting = (workload.phase == Phase::Queued && !is_held && !awaits_objects)
+    let budget = state.exhausted_budget(workload).filter(|_| !is_held && !awaits_objects);
+    let waiting = (workload.phase == Phase::Queued && !is_held && !awaits_objects && budget.is_none())
         .then(|| waiting(state, (capacity, memory), at, workload))
         .flatten();
     Explanation {
         phase: workload.phase,
         summary: [
-            Some(summary(workload, waiting.as_ref(), now)),
+            Some(budget.map_or_else(|| summary(workload, waiting.as_ref(), now), |budget| format!("queued: {budget}"))),
             awaited_victims(state, workload, now).filter(|_| !awaits_others(waiting.as_ref())),
             time_left(workload, now),
             time_limit(workload, now),
@@ -85,6 +86,10 @@ pub fn explain_workload(
             None if is_held && workload.spec.is_scaled_to_zero() => vec!["it is scaled up: it asks for 0 pods".into()],
             None if is_held => vec![release(state.parent_of(&workload.key).unwrap_or(workload))],
             None if awaits_objects => vec!["its client sends these objects".into()],
+            None if let Some(budget) = budget => vec![
+                format!("the budget renews, in {}", left(budget.renews_at(), now)),
+                format!("an administrator raises it in spec.budgets of pool {}", budget.pool()),
+            ],
             None if is_abandoned(state, workload) => vec![forget(workload)],
             None => super::serving::cures(state, workload),
         },

@@ -68,6 +68,8 @@ pub struct Plan {
     pub drains: Vec<DrainEnd>,
     /// Workloads that have run out of time. They must be committed first.
     pub timeouts: Vec<(WorkloadKey, Uid)>,
+    /// True if a budget has passed its warning or its limit, or has renewed. The review must be committed first.
+    pub reviews_budgets: bool,
     /// Schedules that are due.
     pub ticks: Vec<Tick>,
     /// Ended workloads whose records expire.
@@ -162,6 +164,8 @@ pub(crate) fn make_plan(
         credit_grants,
         idle,
         drains: drains::drained_attempts(state),
+        // Once a second is enough, and it takes a look at every user.
+        reviews_budgets: now.0 / 1000 != memory.at.0 / 1000 && state.needs_budget_review(now),
         ticks: schedules::due_ticks(state, now),
         expirations: state.overdue(now).take(EXPIRATIONS).map(|(key, uid)| (key.clone(), uid)).collect(),
         timeouts: state.out_of_time(now).take(TIMEOUTS).map(|workload| (workload.key.clone(), workload.uid)).collect(),

@@ -39,6 +39,8 @@ pub enum QueueReason {
     InDoubt,
     /// They are on hold.
     Held,
+    /// A budget is used up.
+    Budget,
 }
 
 impl From<Shortfall> for QueueReason {
@@ -88,6 +90,7 @@ impl<'a> SchedulingPass<'a> {
             let workload = (entry.is_retry || entry.dependent).then(|| state.workload(&entry.key)).flatten();
             let reason = match workload {
                 Some(workload) if workload.spec.hold => QueueReason::Held,
+                Some(workload) if workload.is_over_budget => QueueReason::Budget,
                 _ if entry.not_before > Some(self.context.now) => QueueReason::Backoff,
                 Some(workload) if workload.in_doubt => QueueReason::InDoubt,
                 _ if entry.dependent => QueueReason::Dependencies,

@@ -90,6 +90,9 @@ impl<'a> SchedulingPass<'a> {
         if workload.spec.hold {
             return Err(WaitCause::Held);
         }
+        if let Some(budget) = state.exhausted_budget(workload) {
+            return Err(WaitCause::OverBudget { budget: budget.to_string() });
+        }
         if entry.dependent {
             return Err(WaitCause::Dependencies { awaited: state.unmet_dependencies(workload) });
         }

@@ -30,7 +30,7 @@ const MAX_PER_PLAN: usize = 2_000;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Record)]
 #[n(check = Archive::indexed)]
 pub struct Archive {
-    /// The number of workloads ever archived, and the number of the next one.
+    /// The number of workloads and pages of the accounts ever archived, and the number of the next one.
     numbered: u64,
     #[n(with = codec)]
     by_key: OrdMap<WorkloadKey, Archived>,
@@ -127,10 +127,15 @@ impl Archive {
         details
     }
 
+    /// Returns the number for a new record on disk.
+    pub(crate) fn take_number(&mut self) -> u64 {
+        self.numbered += 1;
+        self.numbered - 1
+    }
+
     /// Gives a workload its number, and returns the part of it that stays in memory.
     fn summarise(&mut self, workload: &Workload, level: Level) -> Archived {
-        let number = self.numbered;
-        self.numbered += 1;
+        let number = self.take_number();
         let cluster = workload.attempts.last().map(|attempt| attempt.cluster.clone());
         let pool = (level >= Level(4)).then(|| workload.pool.clone());
         let shared =
@@ -169,7 +174,7 @@ impl Archive {
         &self.by_key
     }
 
-    /// Returns how many workloads were ever archived.
+    /// Returns how many records were ever archived.
     pub fn next_number(&self) -> u64 {
         self.numbered
     }

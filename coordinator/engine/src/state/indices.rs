@@ -347,6 +347,8 @@ impl State {
         if workload.phase == Phase::Queued {
             workload.late_ms = workload.queue_delay(&self.pools, self.now);
         }
+        workload.is_over_budget = self.accounts.obstacle(&self.pools, workload).is_some();
+        self.accounts.observe(workload, &self.clusters, &self.pools, self.now);
         let is_needed = workload.has_finalizers() || workload.tasks.as_ref().is_some_and(|tasks| tasks.has_records);
         if workload.delete_requested && workload.phase.is_terminal() && !is_needed {
             self.indices.count_deleted(
@@ -385,7 +387,11 @@ impl State {
     pub(crate) fn change_progress(&mut self, key: &WorkloadKey, change: impl FnOnce(&mut Workload)) {
         let Some(workload) = self.workloads.get_mut(key).map(Arc::make_mut) else { return };
         self.indices.decrement_phase(workload.phase);
+        let was_in_doubt = workload.in_doubt;
         change(workload);
+        if was_in_doubt {
+            self.accounts.observe(workload, &self.clusters, &self.pools, self.now);
+        }
         debug_assert!(
             workload.live_attempt().is_some() && workload.phase != Phase::Queued && !workload.phase.is_terminal()
         );
@@ -395,6 +401,7 @@ impl State {
     /// Adds a new workload.
     pub(crate) fn add(&mut self, mut workload: Workload) {
         workload.late_ms = workload.queue_delay(&self.pools, self.now);
+        workload.is_over_budget = self.exhausted_budget(&workload).is_some();
         self.indices.insert(&workload);
         self.indices.count_new(&workload);
         self.indices.count_task(&workload.key, workload.task.is_some());

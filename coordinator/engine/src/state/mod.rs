@@ -174,6 +174,9 @@ pub struct State {
     /// The ConfigMaps and Services that clients have stored by themselves.
     #[n(28, default, level = 7)]
     pub objects: StoredObjects,
+    /// Who held which GPUs when.
+    #[n(29, default, level = 7)]
+    pub accounts: crate::accounting::Accounts,
     /// Indices of `workloads`, derived from it.
     #[n(skip)]
     pub(crate) indices: Indices,

@@ -23,7 +23,7 @@ pub(crate) struct QueueEntry {
     pub(crate) not_before: Option<UnixMs>,
     /// When it was submitted, or became ready for its next attempt.
     pub(crate) since: UnixMs,
-    /// Whether it is on hold, waits for other workloads to succeed, or is in doubt after a restore.
+    /// Whether it is on hold, waits for other workloads or for a budget, or is in doubt after a restore.
     pub(crate) dependent: bool,
     /// Whether it had an attempt before. It may avoid that place, and have waited less than those behind it.
     pub(crate) is_retry: bool,

@@ -40,7 +40,15 @@ impl State {
         attempts.filter(move |(_, attempt)| attempt.gone_at().is_some_and(is_recent))
     }
 
-    /// Returns the most that each of them in these clusters has released, the latest first. It is not recorded how
+    /// Returns the attempts in memory that ended at or after a time.
+    pub fn ended_since(&self, since: UnixMs) -> impl Iterator<Item = (&Workload, &Attempt)> {
+        let latest = self.indices.released.iter().rev().take_while(move |(at, _)| *at >= since);
+        let workloads = latest.filter_map(|(_, key)| self.workload(key));
+        let attempts = workloads.flat_map(|workload| workload.attempts.iter().map(move |attempt| (workload, attempt)));
+        attempts.filter(move |(_, attempt)| attempt.ended_at >= Some(since))
+    }
+
+    /// Returns the most that each recently ended attempt in these clusters has released, the latest first. It is not recorded how
     /// many members an elastic attempt lost, so all count that it lacks of its maximum.
     pub(crate) fn recently_released(
         &self,

@@ -90,6 +90,7 @@ impl State {
                 None => workload.remember(TimelineEvent::Restored, as_of),
             }
         }
+        self.accounts.interrupt(&self.pools, as_of);
         // The planner's memory is of no use so long after it was written.
         self.memory = PlannerMemory::default();
         self.restored = Some(Restored { as_of, index, heard: BTreeSet::new(), strays: BTreeMap::new() });

@@ -123,6 +123,10 @@ pub struct Workload {
     #[serde(skip)]
     #[n(90, default, critical, level = 7)]
     pub runs: Option<Arc<super::Runs>>,
+    /// Whether it waits because a budget is used up.
+    #[serde(skip)]
+    #[n(91, default, level = 7)]
+    pub is_over_budget: bool,
 }
 
 impl Workload {
@@ -168,6 +172,7 @@ impl Workload {
             job: None,
             clock: None,
             runs: None,
+            is_over_budget: false,
         };
         workload.remember(TimelineEvent::Submitted, now);
         workload

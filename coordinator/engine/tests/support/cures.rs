@@ -106,9 +106,11 @@ impl CureRun {
                 self.history.plan_and_wait(4_000);
                 Ok("being placed")
             }
-            WaitCause::Companion { .. } | WaitCause::NoTokens | WaitCause::InDoubt { .. } | WaitCause::Held => {
-                Err("no history has this reason".into())
-            }
+            WaitCause::Companion { .. }
+            | WaitCause::NoTokens
+            | WaitCause::InDoubt { .. }
+            | WaitCause::Held
+            | WaitCause::OverBudget { .. } => Err("no history has this reason".into()),
         }
     }
 

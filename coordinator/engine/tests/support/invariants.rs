@@ -78,6 +78,7 @@ pub fn check_step(before: &State, command: &Command, applied: &Applied, after: &
         }
     }
     reference_pools::check_tree(after)?;
+    super::accounts::check(before, applied, after)?;
     check_views(after)
 }
 

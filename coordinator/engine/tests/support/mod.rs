@@ -2,6 +2,7 @@
 //! language. They use only the public types of the engine.
 #![allow(dead_code, clippy::unwrap_used)]
 
+pub mod accounts;
 pub mod cures;
 pub mod fuzzed;
 pub mod histories;

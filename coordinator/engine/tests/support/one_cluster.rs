@@ -79,6 +79,10 @@ impl OneCluster {
     pub fn plan_before_next_frame(&mut self) -> Plan {
         let plan = self.preview_plan();
         self.memory = plan.memory.clone();
+        if plan.reviews_budgets {
+            self.apply(Command::ReviewBudgets).unwrap();
+            return self.plan_before_next_frame();
+        }
         for (key, uid) in plan.timeouts.clone() {
             self.apply(Command::TimeOut { key, uid }).unwrap();
         }

@@ -472,6 +472,11 @@ pub enum WaitCause {
     },
     /// It is on hold. Explanations say so only in their summary, because released clients can't read this cause.
     Held,
+    /// A budget is used up. Like a hold, this is only in the summary of an explanation.
+    OverBudget {
+        /// A sentence that names the budget.
+        budget: String,
+    },
     /// It requires data that has no known location.
     UnknownData {
         /// The data.

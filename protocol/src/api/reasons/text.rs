@@ -274,6 +274,7 @@ impl fmt::Display for WaitCause {
                     write!(f, "; no contact since then with {}", list(unheard, ", "))
                 }
             }
+            WaitCause::OverBudget { budget } => f.write_str(budget),
             WaitCause::Held => f.write_str("it is on hold"),
             WaitCause::UnknownData { data } => {
                 write!(f, "unknown data location: {} (see `tidewater data apply`)", list(data, ", "))

@@ -17,7 +17,7 @@ const MAX_POOL_MODELS: usize = 2_000;
 /// The same for triples of a pool, a cluster and a model.
 const MAX_ALLOCATIONS: usize = 5_000;
 
-const REASONS: [(QueueReason, &str); 9] = [
+const REASONS: [(QueueReason, &str); 10] = [
     (QueueReason::Capacity, "capacity"),
     (QueueReason::Entitlement, "entitlement"),
     (QueueReason::Limit, "limit"),
@@ -27,6 +27,7 @@ const REASONS: [(QueueReason, &str); 9] = [
     (QueueReason::Backoff, "backoff"),
     (QueueReason::InDoubt, "in_doubt"),
     (QueueReason::Held, "held"),
+    (QueueReason::Budget, "budget"),
 ];
 
 struct Pool<'a> {

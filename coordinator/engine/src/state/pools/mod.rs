@@ -14,6 +14,7 @@ mod tree;
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
+use protocol::budget::Budget;
 use protocol::ids::{LogIndex, Namespace, PoolName, UnixMs};
 use protocol::pool::{Amounts, OwnershipSpec, PoolSpec};
 use record::Record;
@@ -101,6 +102,11 @@ impl Pools {
     /// Returns true if no pool has been configured, so [`DEFAULT`] has the whole fleet.
     pub fn is_unconfigured(&self) -> bool {
         self.pools.is_empty()
+    }
+
+    /// Returns the pools that have budgets, with these.
+    pub(crate) fn budgets(&self) -> impl Iterator<Item = (&PoolName, &[Budget])> {
+        self.pools.iter().map(|(name, pool)| (name, &pool.spec.budgets[..])).filter(|(_, budgets)| !budgets.is_empty())
     }
 
     /// Returns all ownership rules, by owner.

@@ -161,6 +161,7 @@ pub fn pool_of(words: &[&str]) -> PoolSpec {
         max_grace_period: option(words, "grace").map(|ms| Span(number(ms))),
         min_run_time: option(words, "minrun").map(|ms| Span(number(ms))),
         priority_classes: Default::default(),
+        budgets: vec![],
         access: Access {
             submit: option(words, "allow").into_iter().flat_map(|all| all.split(',')).map(String::from).collect(),
             ..Access::default()

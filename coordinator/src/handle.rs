@@ -19,7 +19,7 @@ use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use crate::event_counts::EventCounts;
 use crate::raft::store::ArchiveReader;
 use crate::replica::{ArchiveError, archived};
-pub use crate::view::{NodeSource, View, ViewCopy, by_name};
+pub use crate::view::{NodeSource, Readings, View, ViewCopy, by_name};
 
 /// The consistency of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -287,6 +287,8 @@ pub struct LogQuery {
     pub worker: Option<u32>,
     /// Another container of the pod than its main one.
     pub container: Option<String>,
+    /// True for the events of its pods instead of any output.
+    pub events: bool,
 }
 
 /// A handle for sending requests to a replica's core. Cheap to clone.

@@ -8,6 +8,7 @@ use engine::plan::{Plan, PlannerMemory};
 use engine::state::State;
 use protocol::api::NodeStatus;
 use protocol::ids::{ClusterName, NodeName, UnixMs};
+use protocol::readings::NodeReadings;
 
 use crate::handle::ReplicaStatus;
 
@@ -69,6 +70,9 @@ impl ViewCopy {
     }
 }
 
+/// The readings of held GPUs, by cluster.
+pub type Readings = BTreeMap<ClusterName, Arc<[NodeReadings]>>;
+
 /// A source of nodes with their individual devices. [`Capacity`] only has sums.
 pub trait NodeSource {
     /// Returns all nodes of a cluster in row order. Empty if the cluster is unknown.
@@ -85,6 +89,11 @@ pub trait NodeSource {
     /// the number of nodes that remain.
     fn nodes_after(&self, cluster: &ClusterName, after: Option<&NodeName>, limit: usize) -> (Vec<NodeStatus>, usize) {
         by_name(self.nodes(cluster), after, limit)
+    }
+
+    /// Returns the current readings of the GPUs that attempts hold.
+    fn readings(&self) -> Readings {
+        Readings::new()
     }
 
     /// Returns when the conditions of nodes were first seen. The latest ones may be missing.

@@ -19,6 +19,7 @@ use crate::ids::{
 use crate::kubernetes::FactsFrame;
 use crate::object_report::ObjectReport;
 use crate::progress::JobProgress;
+use crate::readings::NodeReadings;
 use crate::resources::Resources;
 use crate::sku::Sku;
 use crate::workload::{Features, Framework, NativeManifest, Task, WorkloadSpec};
@@ -419,6 +420,8 @@ pub enum AgentMessage {
     Setup(AgentSetup),
     /// The scheduling facts of a Kubernetes cluster. They precede the capacity of their nodes.
     Facts(FactsFrame),
+    /// The readings of the GPUs that attempts hold.
+    Readings(Vec<NodeReadings>),
 }
 
 /// The facts about an agent's installation of which operators may have to be warned.
@@ -524,6 +527,10 @@ pub struct LogRequest {
     #[n(4, default, critical)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub container: Option<String>,
+    /// True for the events of the attempt's pods, as lines of text, instead of any output.
+    #[n(5, default, critical)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub events: bool,
 }
 
 /// A request for a tunnel into an attempt: by default, one connection to the page that it serves,

@@ -211,6 +211,7 @@ async fn open_log(runtime: &AnyRuntime, request: &LogRequest) -> Result<AnyLog, 
     let mut tries = if request.follow { LOG_TRIES } else { 0 };
     loop {
         let opened = match &request.container {
+            _ if request.events => runtime.events(request.attempt).await,
             Some(container) => runtime.container_log(request.attempt, request.worker, container, request.follow).await,
             None => runtime.logs(request.attempt, request.worker, request.follow).await,
         };

@@ -83,6 +83,14 @@ impl AnyRuntime {
         }
     }
 
+    /// Opens the events of an attempt's pods. Processes have none.
+    pub async fn events(&self, attempt: AttemptId) -> Result<AnyLog, AnyLogError> {
+        match self {
+            AnyRuntime::Process(_) => Err(process::LogError::Unknown.into()),
+            AnyRuntime::Kubernetes(runtime) => Ok(AnyLog::Kubernetes(runtime.pod_events(attempt).await?)),
+        }
+    }
+
     /// Opens the log of another container than a member's main one. Only pods have these.
     pub async fn container_log(
         &self,

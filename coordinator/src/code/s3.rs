@@ -1,4 +1,4 @@
-//! A bucket of S3, or of a compatible server, as the store for code.
+//! A bucket of S3, or of a compatible server, as the store for code or logs.
 
 use std::str::FromStr;
 use std::sync::Arc;
@@ -38,7 +38,11 @@ impl FromStr for Bucket {
 }
 
 impl Bucket {
-    pub(super) fn open(&self) -> object_store::Result<Arc<dyn ObjectStore>> {
+    /// Returns a client of the bucket.
+    ///
+    /// # Errors
+    /// The `AWS_` variables are invalid.
+    pub fn open(&self) -> object_store::Result<Arc<dyn ObjectStore>> {
         // Clients repeat their requests themselves, and should learn of a failure before they give up.
         let retry = RetryConfig { max_retries: 2, retry_timeout: Duration::from_secs(5), ..RetryConfig::default() };
         let builder = AmazonS3Builder::from_env().with_bucket_name(&self.name).with_retry(retry);
@@ -64,7 +68,7 @@ impl HttpConnector for Connector {
 
 #[async_trait::async_trait]
 impl HttpService for Service {
-    /// Buffers both bodies. No object is larger than a chunk.
+    /// Buffers both bodies. No object is larger than some megabytes.
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let failed = |error: reqwest::Error| {
             HttpError::new(if error.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Interrupted }, error)

@@ -18,12 +18,16 @@ use engine::facts::ClusterFacts;
 use protocol::capacity::CapacityFrame;
 use protocol::ids::{ClusterName, MonotonicMs};
 use protocol::kubernetes::FactsFrame;
+use protocol::readings::{self, NodeReadings};
 
 use columns::CapacityTable;
 use facts::FactsIntake;
 use freshness::Freshness;
 pub use health::{Onsets, Symptoms};
 pub use intake::IntakeError;
+
+/// How long readings count, in ms. One message may be late.
+const READINGS_FRESH_MS: u64 = readings::INTERVAL_MS * 5 / 2;
 
 /// The capacity stream of a cluster.
 #[derive(Debug)]
@@ -49,6 +53,8 @@ pub struct Fleet {
     streams: BTreeMap<ClusterName, Stream>,
     /// The planner's view, which [`Fleet::capacity`] updates.
     view: Capacity,
+    /// The latest readings of held GPUs, and when they arrived.
+    readings: BTreeMap<ClusterName, (MonotonicMs, Arc<[NodeReadings]>)>,
     onsets: Arc<Onsets>,
     /// When `onsets` is next updated.
     health_due_at: MonotonicMs,
@@ -76,6 +82,11 @@ impl Fleet {
         self.streams.entry(cluster.clone()).or_insert_with(|| Stream::new(session)).intake_facts(session, frame)
     }
 
+    /// Takes in the readings of a cluster's held GPUs.
+    pub fn intake_readings(&mut self, cluster: ClusterName, nodes: Vec<NodeReadings>, now: MonotonicMs) {
+        self.readings.insert(cluster, (now, nodes.into()));
+    }
+
     /// Handles the end of a session. Its capacity ages until the snapshot of a new session replaces
     /// it.
     pub fn forget_session(&mut self, cluster: &ClusterName, session: u64) {
@@ -96,6 +107,7 @@ impl Fleet {
     /// Updates and returns the planner's view. Only rows that changed since the last call are
     /// recomputed.
     pub fn capacity(&mut self, now: MonotonicMs) -> &Capacity {
+        self.readings.retain(|_, (at, _)| now.since(*at) <= READINGS_FRESH_MS);
         for (name, stream) in &mut self.streams {
             let Some(table) = &mut stream.table else { continue };
             let view = match self.view.clusters.get_mut(name) {

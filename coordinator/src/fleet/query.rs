@@ -8,6 +8,7 @@ use protocol::ids::{ClusterName, NodeName};
 
 use super::columns::CapacityTable;
 use super::{Fleet, Onsets};
+use crate::handle::Readings;
 
 impl Fleet {
     fn table(&self, cluster: &ClusterName) -> Option<&CapacityTable> {
@@ -76,6 +77,10 @@ impl crate::handle::NodeSource for Fleet {
 
     fn nodes_after(&self, cluster: &ClusterName, after: Option<&NodeName>, limit: usize) -> (Vec<NodeStatus>, usize) {
         self.nodes_by_name(cluster, after, limit)
+    }
+
+    fn readings(&self) -> Readings {
+        self.readings.iter().map(|(cluster, (_, nodes))| (cluster.clone(), Arc::clone(nodes))).collect()
     }
 
     fn onsets(&self) -> Arc<Onsets> {

@@ -59,6 +59,7 @@ pub(crate) use snapshot::{renew_snapshot, snapshot_of};
 /// Describes the stored types of commands and state.
 pub fn describe(schema: &mut record::Schema) {
     schema.add::<snapshot::StateSnapshot>().add::<State>().add::<proposals::LoggedCommand>();
+    schema.add::<engine::accounting::Page>();
 }
 
 /// The current time by the caller's clocks.
@@ -435,6 +436,7 @@ impl Replica {
                     let outcome = self.fleet.intake_facts(&cluster, session.0, frame);
                     self.after_intake(&cluster, session, outcome);
                 }
+                SessionAction::Readings(cluster, nodes) => self.fleet.intake_readings(cluster, nodes, now.mono),
                 SessionAction::ForgetCapacity(cluster, session) => self.fleet.forget_session(&cluster, session.0),
             }
         }

@@ -224,8 +224,8 @@ impl Core {
             }
             Request::Logs { question, chunks } => {
                 let link = self.link_of(&question.cluster);
-                let crate::handle::LogQuery { attempt, follow, worker, timestamps, container, .. } = question;
-                let request = LogRequest { attempt, follow, worker, timestamps, container };
+                let crate::handle::LogQuery { attempt, follow, worker, timestamps, container, events, .. } = question;
+                let request = LogRequest { attempt, follow, worker, timestamps, container, events };
                 self.spawner.spawn(async move {
                     match link {
                         Some(link) => read_log(link, request, chunks).await,

@@ -24,6 +24,7 @@ use protocol::capacity::CapacityFrame;
 use protocol::control::{AgentMessage, AgentSetup, AttemptReport, ClusterInfo, CoordinatorMessage};
 use protocol::ids::{ClusterName, CommandNumber, Incarnation, MonotonicMs, ReplicaId, Term};
 use protocol::kubernetes::FactsFrame;
+use protocol::readings::NodeReadings;
 use protocol::workload::Features;
 
 use fences::Fences;
@@ -53,6 +54,8 @@ pub enum SessionAction {
     Capacity(ClusterName, SessionId, CapacityFrame),
     /// Take in scheduling facts.
     Facts(ClusterName, SessionId, FactsFrame),
+    /// Take in the readings of held GPUs.
+    Readings(ClusterName, Vec<NodeReadings>),
     /// Let the capacity from this session age: there will be no more updates.
     ForgetCapacity(ClusterName, SessionId),
 }
@@ -262,6 +265,7 @@ impl Sessions {
                 vec![]
             }
             AgentMessage::Capacity(frame) => vec![SessionAction::Capacity(session.cluster.clone(), id, frame)],
+            AgentMessage::Readings(nodes) => vec![SessionAction::Readings(session.cluster.clone(), nodes)],
             AgentMessage::Facts(frame) => vec![SessionAction::Facts(session.cluster.clone(), id, frame)],
         }
     }

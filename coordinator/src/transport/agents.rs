@@ -116,9 +116,7 @@ fn log_error(error: ReadError) -> String {
             "its cluster has no log of this attempt (yet, or any more)".into()
         }
         ReadError::Reset(code) if code == VarInt::from_u32(NO_WORKER_LOG) => {
-            "its cluster has no log of this worker (yet, or any more): after an attempt has ended, only the log of its main \
-             program is kept"
-                .into()
+            "its cluster has no log of this worker (yet, or any more)".into()
         }
         error => format!("the log was interrupted: {error}"),
     }

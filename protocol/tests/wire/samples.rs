@@ -326,7 +326,14 @@ pub fn coordinator_messages() -> Vec<(&'static str, CoordinatorMessage)> {
 
 pub fn openings() -> Vec<(&'static str, Opening)> {
     let log = |follow, worker| {
-        Opening::Log(LogRequest { attempt: attempt(), follow, worker, timestamps: false, container: None })
+        Opening::Log(LogRequest {
+            attempt: attempt(),
+            follow,
+            worker,
+            timestamps: false,
+            container: None,
+            events: false,
+        })
     };
     vec![
         ("log that is followed", log(true, None)),

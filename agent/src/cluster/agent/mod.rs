@@ -50,6 +50,7 @@ pub struct Agent {
     pub(super) table: Table,
     nodes: Nodes,
     sessions: BTreeMap<ReplicaId, Session>,
+    readings_sent_at: MonotonicMs,
     dead: bool,
 }
 
@@ -83,6 +84,7 @@ impl Agent {
             // requests per ms.
             lease: Lease::new(unix.0 << 20),
             permission_wanted: false,
+            readings_sent_at: now,
             reports: Reports::new(now),
             records: contents.records,
             unowned: Unowned::default(),
@@ -165,6 +167,7 @@ impl Agent {
             self.reports.send_open(self.records.values(), &mut out);
         }
         self.send_capacity(now, &mut out);
+        self.send_readings(now, &mut out);
         self.journal.commit()?;
         #[cfg(feature = "planted")]
         let out = crate::planted::outputs(out);
@@ -478,6 +481,17 @@ impl Agent {
             }
         }
         self.table.clear_changed();
+    }
+
+    fn send_readings(&mut self, now: MonotonicMs, out: &mut Vec<Output>) {
+        if now.since(self.readings_sent_at) < protocol::readings::INTERVAL_MS {
+            return;
+        }
+        self.readings_sent_at = now;
+        let nodes = self.table.held_readings();
+        for &replica in self.sessions.keys().filter(|_| !nodes.is_empty()) {
+            out.push(Output::Send { replica, message: AgentMessage::Readings(nodes.clone()) });
+        }
     }
 
     /// Returns the latest report on every attempt that has a record.

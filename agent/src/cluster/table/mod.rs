@@ -2,10 +2,12 @@
 //! the resources that attempts and foreign pods use. The table records which values changed, so
 //! that nobody ever has to compare ten thousand nodes to find one change.
 
+mod attempt_devices;
 mod changed_values;
 mod counted;
 mod device_owners;
 mod faults;
+mod held_readings;
 mod idle;
 mod kubernetes;
 mod landing;

@@ -32,6 +32,26 @@ impl LogFiles {
         Some(self.folder.as_ref()?.join(format!("{attempt}.timed.log")))
     }
 
+    /// Returns the file for the log of a worker whose output is not part of the attempt's log.
+    pub(super) fn worker_path(&self, attempt: AttemptId, worker: u32) -> Option<PathBuf> {
+        Some(self.folder.as_ref()?.join(format!("{attempt}.worker-{worker}.log")))
+    }
+
+    /// Returns the file with the names of an ended attempt's pods.
+    pub(super) fn pods_path(&self, attempt: AttemptId) -> Option<PathBuf> {
+        Some(self.folder.as_ref()?.join(format!("{attempt}.pods")))
+    }
+
+    /// Opens the log of a worker, or the part of it that is copied so far.
+    pub(super) async fn open_worker(&self, attempt: AttemptId, worker: u32) -> Option<KubernetesLog> {
+        let path = self.worker_path(attempt, worker)?;
+        let opened = match File::open(&path).await {
+            Err(_) => File::open(unfinished(&path)).await,
+            opened => opened,
+        };
+        opened.ok().map(stream)
+    }
+
     /// Opens the log of an attempt, or the part of it that is copied so far.
     pub(super) async fn open(&self, attempt: AttemptId) -> Result<KubernetesLog, LogError> {
         let path = self.path(attempt).ok_or(LogError::Unknown)?;

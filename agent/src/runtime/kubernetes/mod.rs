@@ -20,7 +20,7 @@
 //! | `ownership`, `progress`, `manifests` | the pods of an attempt; its progress by its objects; the layout of these objects |
 //! | `found`, `shared_services` | the objects that a new runtime finds; Services that several attempts use |
 //! | `records` | records of attempts, and where they are stored |
-//! | `launch_cache`, `pod_creation_errors`, `logs`, `log_files`, `guards`, `newcomers`, `frameworks`, `served_kinds` | services for attempts |
+//! | `launch_cache`, `pod_creation_errors`, `pod_events`, `logs`, `log_files`, `guards`, `newcomers`, `frameworks`, `served_kinds` | services for attempts |
 //! | `nodes`, `watching`, `jobs`, `seen`, `incidents`, `api_client`, `protobuf`, `response_cache` | watches and requests |
 //! | `departed`, `pod_wait`, `failure`, `gang`, `pods`, `kinds`, `labels`, `settings` | types and functions without state |
 
@@ -49,6 +49,7 @@ mod observed;
 mod ownership;
 mod page;
 mod pod_creation_errors;
+mod pod_events;
 mod pod_wait;
 mod pods;
 mod progress;
@@ -164,8 +165,22 @@ impl KubernetesRuntime {
 
     /// Reads an attempt's log: that of its program, or that of one worker. Workers are numbered
     /// from 0 through all groups without Ray's head and Spark's driver. With `follow` the log goes
-    /// on until the pods have ended. Once they are gone, only a copy of the program's log is left.
+    /// on until the pods have ended. Once they are gone, only the copies in `log_files` are left.
     pub async fn logs(&self, attempt: AttemptId, worker: Option<u32>, follow: bool) -> Result<KubernetesLog, LogError> {
+        match (self.logs_of_pods(attempt, worker, follow).await, worker) {
+            (Err(missing @ (LogError::Unknown | LogError::NoWorker(_))), Some(number)) => {
+                self.shared.log_files.open_worker(attempt, number).await.ok_or(missing)
+            }
+            (opened, _) => opened,
+        }
+    }
+
+    async fn logs_of_pods(
+        &self,
+        attempt: AttemptId,
+        worker: Option<u32>,
+        follow: bool,
+    ) -> Result<KubernetesLog, LogError> {
         let Shared { api, seen, records, log_files, .. } = &*self.shared;
         let mode = if follow { ReadMode::Follow } else { ReadMode::Now };
         let objects = seen.objects(attempt);

@@ -91,6 +91,7 @@ impl World {
             }
             AgentMessage::LeaseRequest { .. }
             | AgentMessage::Capacity(_)
+            | AgentMessage::Readings(_)
             | AgentMessage::Setup(_)
             | AgentMessage::Facts(_) => {}
         }

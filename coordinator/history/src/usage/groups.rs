@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use protocol::api::history::{Dimension, Usage, UsageRow};
 use protocol::budget::{DAY_MS, Period};
 use protocol::ids::UnixMs;
+use rustc_hash::FxHashMap;
 
 use super::UsageQuery;
 use super::totals::Totals;
@@ -25,11 +26,11 @@ pub(super) struct Groups<'a> {
     only: [Option<u32>; 5],
     period: Option<Period>,
     /// The start and end of the period of each day.
-    periods: HashMap<u64, (u64, u64)>,
+    periods: FxHashMap<u64, (u64, u64)>,
     /// The answers of `admits`, by namespace and pool.
-    admitted: HashMap<(u32, u32), bool>,
+    admitted: FxHashMap<(u32, u32), bool>,
     /// By key and the start of the period.
-    totals: HashMap<(Key, u64), Totals>,
+    totals: FxHashMap<(Key, u64), Totals>,
 }
 
 impl<'a> Groups<'a> {
@@ -42,9 +43,9 @@ impl<'a> Groups<'a> {
             is_grouped: NAMED.map(|dimension| query.by.contains(&dimension)),
             only: [None; 5],
             period: periods.into_iter().find(|(dimension, _)| query.by.contains(dimension)).map(|(_, period)| period),
-            periods: HashMap::new(),
-            admitted: HashMap::new(),
-            totals: HashMap::new(),
+            periods: FxHashMap::default(),
+            admitted: FxHashMap::default(),
+            totals: FxHashMap::default(),
         };
         groups.only = NAMED.map(|dimension| query.only.get(&dimension).map(|name| groups.number(name)));
         groups
@@ -66,9 +67,9 @@ impl<'a> Groups<'a> {
 
     /// Returns the key of a row with these positions on its page, or `None` if the row does not count.
     pub fn key(&mut self, numbers: &[u32], positions: [u32; 5]) -> Option<Key> {
-        let mut key = [0; 5];
-        for ((number, position), only) in key.iter_mut().zip(positions).zip(self.only) {
-            *number = *numbers.get(position as usize).filter(|own| only.is_none_or(|only| only == **own))?;
+        let mut key = positions;
+        for (number, only) in key.iter_mut().zip(&self.only) {
+            *number = *numbers.get(*number as usize).filter(|own| only.is_none_or(|only| only == **own))?;
         }
         let [pool, namespace, ..] = key;
         if let Some(admits) = self.query.admits {

@@ -1,6 +1,6 @@
 //! The HTTP API and the web pages: routes, the state that handlers share, and the checks that apply
 //! to every request. Handlers read and change the federation only through [`Handle`]. The only
-//! state of their own is a buffer of recent events for watches, and a few caches.
+//! state of their own is a buffer of recent events for watches, a few caches, and the crate `history`.
 //!
 //! Requests are JSON or YAML, responses JSON. `kubernetes` has the verbs of all resources.
 //! `routes` has the role that each route needs, and `sign_in` enforces it.
@@ -14,6 +14,7 @@ pub mod logs;
 pub mod objects;
 mod operations;
 pub mod pages;
+mod past;
 mod ray;
 pub mod ring;
 pub mod routes;
@@ -57,6 +58,8 @@ use coordinator::code::CodeStore;
 use coordinator::handle::{Consistency, Handle, View};
 use coordinator::identity::workload_tokens::IssuerUrl;
 use coordinator::run::{Installation, Running};
+use history::Samples;
+use history::logs::{Backlog, LogStore};
 
 /// The path below which the resources of Tidewater are.
 pub const ROOT: &str = "/apis/tidewater.dev/v1";
@@ -82,6 +85,12 @@ pub struct Settings {
     pub installation: Option<Installation>,
     /// The store for uploaded code; with `None`, workloads with code are refused.
     pub code: Option<CodeStore>,
+    /// The measurements of the past.
+    pub samples: Samples,
+    /// The logs of ended attempts; with `None`, only their agents have them.
+    pub logs: Option<LogStore>,
+    /// The logs that are not there yet.
+    pub log_backlog: Option<Backlog>,
     /// The most logs that clients of Ray's Jobs API may follow at once.
     pub max_ray_tails: usize,
     /// Ends long-lived responses (watches, logs, events, tunnels) when it is cancelled.
@@ -100,6 +109,9 @@ impl Default for Settings {
             gate: None,
             installation: None,
             code: None,
+            samples: Samples::in_memory(),
+            logs: None,
+            log_backlog: None,
             max_ray_tails: 4096,
             stopping: CancellationToken::new(),
         }
@@ -250,6 +262,7 @@ fn routes(api: Api) -> Router {
         .fallback(unknown_path)
         .method_not_allowed_fallback(unsupported_method)
         .layer(middleware::from_fn_with_state(api.clone(), wrap_request))
+        .layer(middleware::from_fn(pages::show_errors))
         .with_state(api)
 }
 
@@ -274,10 +287,11 @@ pub struct Listeners {
 /// # Errors
 /// A socket can't be used.
 pub fn serve_beside(running: &Running, listeners: Listeners) -> std::io::Result<SocketAddr> {
-    serve_beside_with(running, listeners, PoolMetrics::Private)
+    let logs = LogStore::open(Default::default(), &running.installation.data_dir).map_err(std::io::Error::other)?;
+    serve_beside_with(running, listeners, PoolMetrics::Private, logs)
 }
 
-/// Serves like [`serve_beside`], with a choice of who gets the metrics of pools.
+/// Serves like [`serve_beside`], with a choice of who gets the metrics of pools, and of where logs are kept.
 ///
 /// # Errors
 /// A socket can't be used.
@@ -285,6 +299,7 @@ pub fn serve_beside_with(
     running: &Running,
     listeners: Listeners,
     pool_metrics: PoolMetrics,
+    logs: LogStore,
 ) -> std::io::Result<SocketAddr> {
     let listen = |socket: std::net::TcpListener| {
         socket.set_nonblocking(true)?;
@@ -295,6 +310,10 @@ pub fn serve_beside_with(
     let (handle, issuer) = (running.handle.clone(), running.workload_issuer.clone());
     let installation = Some(running.installation.clone());
     let code = Some(running.code.clone());
+    let samples = Samples::open(&running.installation.data_dir);
+    running.spawn_beside(|stopping| past::sampler::run(handle.clone(), samples.clone(), stopping));
+    let (collecting, log_backlog) = history::logs::collect(handle.clone(), logs.clone());
+    running.spawn_beside(|stopping| stopping.run_until_cancelled_owned(collecting));
     running.spawn_beside(|stopping| async move {
         let tls = listeners.gate.as_ref().and_then(|gate| gate.tls());
         let settings = Settings {
@@ -302,6 +321,9 @@ pub fn serve_beside_with(
             gate: listeners.gate,
             installation,
             code,
+            samples,
+            logs: Some(logs),
+            log_backlog: Some(log_backlog),
             issuer,
             allowed_hosts: listeners.allowed_hosts,
             default_requests: listeners.default_requests,

@@ -15,7 +15,7 @@ use crate::sign_in::{audit, identity, tokens, web};
 use crate::workloads::{bulk, enter, forecast};
 use crate::{
     Api, ROOT, backup, capacity, clusters, cordons, dashboard, explain, forget, health, issuer, kubernetes, logs,
-    metrics, pages, quarantines, ray, restored, workloads,
+    metrics, pages, past, quarantines, ray, restored, workloads,
 };
 
 /// The requirement for running a handler. Reads then leave out the workloads that the caller may not
@@ -126,8 +126,16 @@ pub fn table() -> RouteTable {
 }
 
 pub(crate) fn all() -> Routes {
-    let groups: [fn(Routes) -> Routes; 7] =
-        [kubernetes::routes, ray::routes, of_workloads, of_fleet, of_coordinators, of_sign_in, pages::routes];
+    let groups: [fn(Routes) -> Routes; 8] = [
+        kubernetes::routes,
+        ray::routes,
+        of_workloads,
+        of_fleet,
+        of_coordinators,
+        of_sign_in,
+        past::routes,
+        pages::routes,
+    ];
     groups.into_iter().fold(Routes::default(), |routes, add| add(routes))
 }
 

@@ -56,6 +56,9 @@ pub async fn remove(
     let cluster = ClusterName::new(name)?;
     let reason = checked(params.text("reason").map(str::to_owned))?.unwrap_or_default();
     let lost_for_good = params.switch("lostForGood")?;
+    if !dry_run.is_on() && !lost_for_good {
+        crate::logs::kept::finish(&api, &cluster).await?;
+    }
     let command = Command::RemoveCluster { cluster: cluster.clone(), reason, lost_for_good };
     submit(&api, dry_run, &command, ignore_state).await?;
     Ok(Json(Status::success(dry_run.annotate(format!(

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{Path, Query};
 use coordinator::fleet::{Onsets, Symptoms};
-use coordinator::handle::View;
+use coordinator::handle::{Consistency, View};
 use engine::capacity::{ClusterCapacity, NodeCapacity};
 use engine::commands::{GONE_NODE_MS, unknown_cluster};
 use engine::quarantine::{QuarantinedNode, Scope};
@@ -75,6 +75,20 @@ pub async fn get(
         one(&copy.view(), &onsets, &cluster, &node, tenant.as_deref())
     };
     api.compute(find).await?.map(Json)
+}
+
+/// Returns the nodes of a cluster that follow `after` by name: all, or only those with a condition.
+pub(crate) async fn of_cluster(
+    api: &Api,
+    (cluster, after): (ClusterName, Option<NodeName>),
+    only_with_conditions: bool,
+    limit: usize,
+) -> Result<Vec<FleetNode>, ApiError> {
+    let kinds = FILTERS.iter().filter(|_| only_with_conditions).flat_map(|(_, kinds)| *kinds).copied().collect();
+    let selection = Selection { only: Some(cluster.clone()), kinds, after: after.map(|node| (cluster, node)) };
+    let tenant = api.tenant();
+    let (copy, onsets) = api.read(Consistency::Linearizable, |view| (view.copy(), onsets(view))).await?;
+    api.compute(move || selection.first(limit, &copy.view(), &onsets, tenant.as_deref())).await?
 }
 
 pub(super) fn onsets(view: &View<'_>) -> Arc<Onsets> {

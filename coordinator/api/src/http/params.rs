@@ -22,6 +22,26 @@ impl Params {
         Query::try_from_uri(uri).map(|query| query.0).map_err(|error| ApiError::Malformed(error.body_text()))
     }
 
+    /// Returns them with another value of one parameter.
+    pub(crate) fn with(&self, name: &str, value: impl ToString) -> Self {
+        let mut changed = self.clone();
+        changed.0.insert(name.to_owned(), value.to_string());
+        changed
+    }
+
+    /// Returns them without spaces around their values, which the keyboards of phones add.
+    pub(crate) fn trimmed(mut self) -> Self {
+        self.0.values_mut().for_each(|value| *value = value.trim().to_owned());
+        self
+    }
+
+    /// Returns a link to a path with these parameters.
+    pub(crate) fn link(&self, path: &str) -> String {
+        let given = self.0.iter().filter(|(_, value)| !value.is_empty());
+        let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(given).finish();
+        if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") }
+    }
+
     /// Returns the value of a parameter; `None` if it is missing or empty.
     pub fn text(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str).filter(|t| !t.is_empty())

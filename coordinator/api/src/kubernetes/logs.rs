@@ -38,6 +38,7 @@ pub async fn get(call: &Call) -> Result<Response, ApiError> {
         attempt: attempt.map(|attempt| attempt.number),
         worker: worker_of(&call.name, &workload, attempt).filter(|_| is_pod),
         container,
+        events: false,
         follow: params.switch("follow")?,
         window: Window::of(params)?,
     };

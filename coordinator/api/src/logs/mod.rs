@@ -1,5 +1,6 @@
-//! `GET /logs/{ns}/{name}`: streams the log of an attempt from the agent of its cluster as text.
+//! `GET /logs/{ns}/{name}`: streams the log of an attempt as text, from the agent of its cluster or else from the store.
 
+pub(crate) mod kept;
 mod member_lines;
 mod window;
 
@@ -55,11 +56,13 @@ pub(crate) struct LogRequest {
     pub worker: Option<u32>,
     /// Another container than the member's main one.
     pub container: Option<String>,
+    /// True for the events of its pods.
+    pub events: bool,
     pub follow: bool,
     pub window: Window,
 }
 
-/// `GET /logs/{ns}/{name}?follow=&attempt=&worker=`, and the parameters of a [`Window`]. With `follow`, the response continues until
+/// `GET /logs/{ns}/{name}?follow=&attempt=&worker=&events=`, and the parameters of a [`Window`]. With `follow`, the response continues until
 /// the attempt ends, and the log of a queued workload begins with its first attempt.
 pub async fn get(
     api: Api,
@@ -71,6 +74,7 @@ pub async fn get(
         attempt: params.parsed::<u32>("attempt")?.map(AttemptNumber),
         worker: params.parsed("worker")?,
         container: None,
+        events: params.switch("events")?,
         follow: params.switch("follow")?,
         window: Window::of(&params)?,
     };
@@ -82,14 +86,18 @@ pub(crate) async fn read(api: Api, key: WorkloadKey, requested: LogRequest) -> R
     match find(&api, &key, requested.clone(), Consistency::Linearizable).await? {
         LogSource::Log { query, lines, is_merged } => {
             let read = async |query: LogQuery| {
-                let log = match (open(&api, query.clone()).await, lines.clone()) {
-                    (Err(_), Some(lines)) => filtered(open(&api, LogQuery { worker: None, ..query }).await?, lines),
+                let log = match (open(&api, &key, query.clone()).await, lines.clone()) {
+                    (Err(_), Some(lines)) => {
+                        filtered(open(&api, &key, LogQuery { worker: None, ..query }).await?, lines)
+                    }
                     (opened, _) => opened?,
                 };
                 Ok::<_, ApiError>(requested.window.by_time(log))
             };
             let Some(count) = requested.window.tail else { return read(query).await };
-            let tail = Tail::of(read(LogQuery { follow: false, ..query.clone() }).await?, count, is_merged).await?;
+            let tail =
+                Tail::of(read(LogQuery { follow: false, ..query.clone() }).await?, count, is_merged, query.follow)
+                    .await?;
             Ok(filtered(read(query).await?, tail))
         }
         LogSource::Pending if requested.follow => {
@@ -151,12 +159,14 @@ fn select_log(workload: &Workload, requested: &LogRequest) -> LogSource {
     }
     match chosen {
         Some(attempt) => {
+            let requested = &LogRequest { worker: requested.worker.filter(|_| !requested.events), ..requested.clone() };
             let query = LogQuery {
                 cluster: attempt.cluster.clone(),
                 attempt: workload.attempt_id(attempt.number),
-                follow: requested.follow && attempt.ended_at.is_none(),
+                follow: requested.follow && attempt.ended_at.is_none() && !requested.events,
                 worker: requested.worker,
                 container: requested.container.clone(),
+                events: requested.events,
                 timestamps: requested.window.needs_times(),
             };
             let has_run = attempt.running_at.or(attempt.ended_at).is_some();
@@ -189,8 +199,16 @@ pub(crate) fn numbered_workers(workload: &Workload, attempt: &Attempt) -> u32 {
     workers(attempt).max(completions(workload).map_or(0, |completions| completions.total))
 }
 
+/// Opens a log. The agent's copy comes first, because it may be longer.
+async fn open(api: &Api, key: &WorkloadKey, query: LogQuery) -> Result<Body, ApiError> {
+    match open_at_agent(api, query.clone()).await {
+        Err(error) if !query.follow => kept::read(api, &key.namespace, &query, error).await,
+        opened => opened,
+    }
+}
+
 /// Requests a log, and waits for its first chunk.
-async fn open(api: &Api, query: LogQuery) -> Result<Body, ApiError> {
+async fn open_at_agent(api: &Api, query: LogQuery) -> Result<Body, ApiError> {
     let cluster = query.cluster.clone();
     let patience = if query.follow { FIRST_CHUNK_TIMEOUT } else { api.settings().timeout };
     let mut chunks = api.handle().logs(query);

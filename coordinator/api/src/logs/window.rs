@@ -1,6 +1,7 @@
 //! Selects the recent part of a log: its last lines, or those since a time.
 
 use std::collections::HashMap;
+use std::ops::Range;
 
 use axum::body::{Body, Bytes};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -59,21 +60,25 @@ pub fn filtered(log: Body, rule: impl LineRule + Send + 'static) -> Body {
 /// those of whichever is read last.
 pub struct Tail {
     is_merged: bool,
-    /// The lines of each member: those that were counted, and later those that are still to be skipped.
-    lines: HashMap<String, u64>,
+    /// The numbers of each member's next line, and of those that are kept.
+    members: HashMap<String, (u64, Range<u64>)>,
     is_counting: bool,
 }
 
 impl Tail {
-    /// Counts the lines of a log, and returns the rule for reading it again.
-    pub async fn of(log: Body, lines: u64, is_merged: bool) -> Result<Self, ApiError> {
-        let mut counter = LineFilter::new(Self { is_merged, lines: HashMap::new(), is_counting: true });
+    /// Counts the lines of a log, and returns the rule for reading it again. Lines that are written meanwhile are only
+    /// kept with `follow`.
+    pub async fn of(log: Body, lines: u64, is_merged: bool, follow: bool) -> Result<Self, ApiError> {
+        let mut counter = LineFilter::new(Self { is_merged, members: HashMap::new(), is_counting: true });
         let mut chunks = log.into_data_stream();
         while let Some(chunk) = chunks.try_next().await.map_err(|error| ApiError::Unavailable(error.to_string()))? {
             counter.pass(&chunk);
         }
         counter.finish();
-        counter.rule.lines.values_mut().for_each(|count| *count = count.saturating_sub(lines));
+        for (next, kept) in counter.rule.members.values_mut() {
+            let count = std::mem::take(next);
+            *kept = count.saturating_sub(lines)..if follow { u64::MAX } else { count };
+        }
         Ok(Self { is_counting: false, ..counter.rule })
     }
 }
@@ -82,14 +87,15 @@ impl LineRule for Tail {
     fn apply(&mut self, head: &[u8], previous: Option<bool>) -> Option<Vec<u8>> {
         let is_kept = previous.unwrap_or_else(|| {
             let member = split_member(split_time(head).1).filter(|_| self.is_merged).map_or("", |(name, _)| name);
-            let has_room = self.lines.len() < MAX_MEMBERS;
-            match self.lines.get_mut(member) {
-                Some(count) if self.is_counting => *count += 1,
-                None if self.is_counting && has_room => drop(self.lines.insert(member.to_owned(), 1)),
-                Some(count @ 1..) => *count -= 1,
-                _ => return !self.is_counting,
+            let has_room = self.members.len() < MAX_MEMBERS;
+            match self.members.get_mut(member) {
+                Some((next, kept)) => kept.contains(&std::mem::replace(next, *next + 1)),
+                None if self.is_counting && has_room => {
+                    self.members.insert(member.to_owned(), (1, 0..0));
+                    false
+                }
+                None => !self.is_counting,
             }
-            false
         });
         is_kept.then(|| head.to_vec())
     }
@@ -101,7 +107,7 @@ mod tests {
     use super::*;
 
     async fn tail(log: &'static str, lines: u64, is_merged: bool) -> Bytes {
-        let rule = Tail::of(log.into(), lines, is_merged).await.unwrap();
+        let rule = Tail::of(log.into(), lines, is_merged, false).await.unwrap();
         axum::body::to_bytes(filtered(log.into(), rule), usize::MAX).await.unwrap()
     }
 
@@ -112,5 +118,13 @@ mod tests {
         assert_eq!(tail(log, 2, false).await, "a-1 | 2\na-1 | 3");
         assert_eq!(tail(log, 0, true).await, "");
         assert_eq!(tail(log, 9, true).await, log);
+    }
+
+    #[tokio::test]
+    async fn tail_has_later_lines_only_if_it_follows() {
+        for (follow, expected) in [(false, "2\n"), (true, "2\n3\n")] {
+            let rule = Tail::of("1\n2\n".into(), 1, false, follow).await.unwrap();
+            assert_eq!(axum::body::to_bytes(filtered("1\n2\n3\n".into(), rule), 9).await.unwrap(), expected);
+        }
     }
 }

@@ -14,6 +14,8 @@ use crate::errors::ApiError;
 use crate::params::Params;
 use coordinator::backup::{BackupSource, SourceError};
 use coordinator::code::{CodeError, Location};
+use coordinator::handle::Consistency;
+use engine::commands::Command;
 
 /// The number of chunks that are prepared ahead of the client.
 const AHEAD: usize = 2;
@@ -22,6 +24,14 @@ const AHEAD: usize = 2;
 /// `consistency=stale` what this replica has applied. Clients verify it by its checksum, because a response
 /// that has begun can't report an error any more.
 pub async fn get(api: Api, Query(params): Query<Params>) -> Result<Response, ApiError> {
+    // A restore ends the accounts at the last command, which on a quiet fleet can be hours old.
+    if params.consistency()? == Consistency::Linearizable
+        && api
+            .read(Consistency::Linearizable, |view| view.state.accounts.is_kept && view.state.live().next().is_some())
+            .await?
+    {
+        let _ = tokio::time::timeout(api.settings().timeout / 4, api.handle().propose(Command::ReviewBudgets)).await;
+    }
     let archive_reader = api.handle().archive_reader().clone();
     let source = api.read(params.consistency()?, move |view| {
         (view.state.applied.0 > 0).then(|| BackupSource::of(view, &archive_reader))

@@ -14,6 +14,7 @@ use protocol::ids::UnixMs;
 
 use crate::Api;
 use crate::errors::ApiError;
+use crate::past::budgets::may_see;
 
 /// How long before its expiry a certificate of the API or of a user is named, in ms. Tools such as cert-manager renew
 /// theirs 30 days before.
@@ -77,6 +78,7 @@ fn warnings(api: &Api, view: &View<'_>) -> Vec<UpkeepWarning> {
         ("storage", installation.and_then(|installation| storage(installation, api, view))),
         ("disk", installation.and_then(|installation| disk(installation, view))),
         ("reservations", reservations(view)),
+        ("budgets", budgets(api, view)),
     ];
     all.into_iter()
         .filter_map(|(topic, message)| Some(UpkeepWarning { topic: topic.into(), message: message? }))
@@ -87,6 +89,14 @@ fn reservations(view: &View<'_>) -> Option<String> {
     let all = overcommitments(view.state, view.capacity);
     let named: Vec<String> = all.iter().take(NAMED).map(ToString::to_string).collect();
     (!named.is_empty()).then(|| format!("{}: see `tidewater pools -o wide`", named.join("; ")))
+}
+
+fn budgets(api: &Api, view: &View<'_>) -> Option<String> {
+    let state = view.state;
+    let tenant = api.tenant();
+    let notices =
+        state.accounts.notices().filter(|notice| may_see(state, tenant.as_deref(), notice.pool(), notice.user()));
+    Some(format!("{}: see `tidewater budgets`", listed(notices.map(|notice| notice.to_string()))?))
 }
 
 fn issuer(installation: &Installation, view: &View<'_>) -> Option<String> {

@@ -18,12 +18,19 @@ pub fn node(node: &NodeStatus) -> Markup {
                     NodeState::Stale => { " " small { "stale" } }
                 }
             }
-            @if node.devices.is_empty() {
-                span.none { "no GPUs" }
-            } @else {
-                span.cells role="img" aria-label=(summary(node)) {
-                    @for (i, device) in node.devices.iter().enumerate() { (cell(i, device)) }
-                }
+            (devices(node))
+        }
+    }
+}
+
+/// Renders the cells of a node.
+pub fn devices(node: &NodeStatus) -> Markup {
+    html! {
+        @if node.devices.is_empty() {
+            span.none { "no GPUs" }
+        } @else {
+            span.cells role="img" aria-label=(summary(node)) {
+                @for (i, device) in node.devices.iter().enumerate() { (cell(i, device)) }
             }
         }
     }

@@ -37,7 +37,7 @@ pub async fn get(api: Api, Query(params): Query<Params>) -> Result<Response, Api
         section #queue aria-label="Queue" { (part("queue")) }
         section #recent aria-label="Running and recent" { (part("recent")) }
     };
-    Ok(frame::respond(frame::page(&api, "Tidewater", &queue::address("/events", start), &body)))
+    Ok(frame::respond(frame::page(&api, ("Tidewater", "/"), &queue::address("/events", start), &body)))
 }
 
 /// Renders the parts that change, by the id of their element. The queue shows its first page.
@@ -110,7 +110,7 @@ fn card(cluster: &ClusterCard) -> Markup {
     html! {
         article.card.(state) aria-label=(format!("cluster {}", cluster.name)) {
             header {
-                h4 { (cluster.name) }
+                h4 { a href={ "/ui/clusters/" (cluster.name) } { (cluster.name) } }
                 span.tag.(state) { (state) }
                 @if cluster.supply.nodes > 0 {
                     @match cluster.supply.source {
@@ -137,7 +137,7 @@ fn card(cluster: &ClusterCard) -> Markup {
                 ul.nodes { @for node in &cluster.nodes { (cells::node(node)) } }
             }
             @if cluster.more_nodes > 0 {
-                p.note { "and " (cluster.more_nodes) " more nodes, included above" }
+                p.note { "and " (cluster.more_nodes) " more nodes, included above: " a href={ "/ui/clusters/" (cluster.name) } { "see all" } }
             }
         }
     }

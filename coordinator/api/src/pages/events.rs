@@ -66,7 +66,10 @@ impl PageCache {
         }
         let parts: Parts = Arc::new(match page {
             None => super::dashboard::parts(api).await?,
-            Some(key) => super::workload::parts(api, key.clone()).await?,
+            Some(key) => match super::workload::parts(api, key.clone()).await {
+                Err(ApiError::NotFound(_)) => super::workload::missing(),
+                parts => parts?,
+            },
         });
         *last = Some((Instant::now(), parts.clone()));
         Ok(parts)

@@ -1,17 +1,49 @@
-//! Common parts of all pages: header, style, and the script that updates the content.
+//! Common parts of all pages: header, navigation, style and scripts.
 
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
+use engine::access::Target;
 use maud::{DOCTYPE, Markup, html};
+use protocol::access::Role;
 
+use super::actions;
 use crate::Api;
+use crate::errors::ApiError;
 
-const STYLE: &str = include_str!("style.css");
+const STYLE: &str = concat!(include_str!("style.css"), include_str!("console.css"));
 const SCRIPT: &str = include_str!("live.js");
 
-/// Renders a whole page. `events` is the path of its event stream.
-pub fn page(api: &Api, title: &str, events: &str, body: &Markup) -> Markup {
-    framed(title, Some(events), api.session().map(|session| session.caller.user.name.as_str()), body)
+/// The views in the navigation.
+const VIEWS: [(&str, &str); 8] = [
+    ("Overview", "/"),
+    ("Workloads", "/ui/workloads"),
+    ("Pools", "/ui/pools"),
+    ("Clusters", "/ui/clusters"),
+    ("Capacity", "/ui/capacity"),
+    ("Usage", "/ui/usage"),
+    ("Would it fit?", "/ui/fit"),
+    ("Submit", SUBMIT),
+];
+const SUBMIT: &str = "/ui/submit";
+
+/// Renders a page that is kept up to date. `view` is its entry in the navigation, and `events` the path of its stream.
+pub fn page(api: &Api, (title, view): (&str, &str), events: &str, body: &Markup) -> Markup {
+    framed(title, Some(events), Some((api, view)), body)
+}
+
+/// Responds with a view. An error takes the place of its content, so that its form can be corrected.
+pub fn view(api: &Api, (title, view): (&str, &str), form: &Markup, content: Result<Markup, ApiError>) -> Response {
+    let status = content.as_ref().err().map(|error| error.clone().into_response().status());
+    let body = html! {
+        h1 { (title) }
+        (form)
+        @match content {
+            Ok(content) => { (content) }
+            Err(error) => { p.problem role="alert" { (error) } }
+        }
+    };
+    (status.unwrap_or_default(), respond(framed(&format!("{title} · Tidewater"), None, Some((api, view)), &body)))
+        .into_response()
 }
 
 /// Renders a page that never changes, and has no user.
@@ -19,7 +51,19 @@ pub fn static_page(title: &str, body: &Markup) -> Markup {
     framed(title, None, None, body)
 }
 
-fn framed(title: &str, events: Option<&str>, user: Option<&str>, body: &Markup) -> Markup {
+fn navigation(api: &Api, current: &str) -> Markup {
+    let is_offered = |path: &str| path != SUBMIT || actions::may(api, Role::Submitter, Target::Shared);
+    html! {
+        nav aria-label="Views" {
+            @for (name, path) in VIEWS.into_iter().filter(|(_, path)| is_offered(path)) {
+                a href=(path) aria-current=[(path == current).then_some("page")] { (name) }
+            }
+        }
+    }
+}
+
+fn framed(title: &str, events: Option<&str>, console: Option<(&Api, &str)>, body: &Markup) -> Markup {
+    let user = console.and_then(|(api, _)| api.session()).map(|session| &session.caller.user.name);
     html! {
         (DOCTYPE)
         html lang="en" {
@@ -32,14 +76,17 @@ fn framed(title: &str, events: Option<&str>, user: Option<&str>, body: &Markup) 
                 link rel="stylesheet" href="/style.css";
             }
             body data-events=[events] {
+                a.skip href="#content" { "Skip to content" }
                 header {
                     a.brand href="/" { (wave()) "Tidewater" }
+                    @if let Some((api, view)) = console { (navigation(api, view)) }
                     @if let Some(user) = user {
                         form.user method="post" action="/auth/logout" { (user) " " button { "Sign out" } }
                     }
                     @if events.is_some() { span #live .live role="status" { "not live" } }
                 }
-                main { (body) }
+                main #content { noscript { p.problem { "Actions and live updates need JavaScript." } } (body) }
+                @if console.is_some() { (actions::dialog()) script type="module" src="/console.js" {} }
                 @if events.is_some() { script src="/live.js" {} }
             }
         }
@@ -68,6 +115,11 @@ pub async fn style() -> Response {
 /// `/live.js`
 pub async fn script() -> Response {
     asset("text/javascript; charset=utf-8", SCRIPT)
+}
+
+/// `/console.js`
+pub async fn console_script() -> Response {
+    asset("text/javascript; charset=utf-8", concat!(include_str!("console.js"), include_str!("log.js")))
 }
 
 fn asset(kind: &'static str, text: &'static str) -> Response {

@@ -1,4 +1,4 @@
-//! The page of a workload: its explanation, attempts, timeline and request.
+//! The page of a workload: its explanation, GPUs, attempts, timeline, request, actions and log.
 
 use std::collections::BTreeMap;
 
@@ -13,6 +13,7 @@ use protocol::workload::{GroupNeed, WorkloadSpec};
 
 use super::dashboard::phase;
 use super::frame::{self, time};
+use super::{actions, gpus};
 use crate::Api;
 use crate::errors::ApiError;
 use crate::format::{self, span};
@@ -24,33 +25,79 @@ use coordinator::handle::{Consistency, View};
 pub async fn get(api: Api, Path(path): Path<(String, String)>) -> Result<Response, ApiError> {
     let key = key(path)?;
     let parts = parts(&api, key.clone()).await?;
-    let body = html! {
-        div #workload { (PreEscaped(parts.get("workload").cloned().unwrap_or_default())) }
-    };
+    let reader = api.clone();
+    // These depend on the user or have inputs, so events never replace them.
+    let fixed = api.look_aside(Consistency::Stale, key.clone(), move |_, workload| {
+        (actions::of_workload(&reader, workload), log(workload))
+    });
+    let (actions, log) = fixed.await?.ok_or_else(|| no_workload(&key))?;
+    let part = |id| html! { div id=(id) { (PreEscaped(parts.get(id).cloned().unwrap_or_default())) } };
+    let body = html! { (part("summary")) (actions) (part("gpus")) (log) (part("workload")) };
     let events = format!("/events?workload={}/{}", key.namespace, key.name);
-    Ok(frame::respond(frame::page(&api, &format!("{key} · Tidewater"), &events, &body)))
+    Ok(frame::respond(frame::page(&api, (&format!("{key} · Tidewater"), "/ui/workloads"), &events, &body)))
 }
 
 /// Renders the parts that change, by the id of their element.
 pub async fn parts(api: &Api, key: WorkloadKey) -> Result<BTreeMap<&'static str, String>, ApiError> {
-    let tenant = api.tenant();
+    let (tenant, samples) = (api.tenant(), api.settings().samples.clone());
     let found = api.look_aside(Consistency::Stale, key.clone(), move |view, workload| {
-        let mut page = whole(view, workload, &crate::explain::of(view, workload, tenant.as_deref())).into_string();
-        if let Some(tenant) = &tenant {
-            Veil::of(tenant, view.state, workload, []).text(&mut page);
-        }
-        page
+        let explanation = crate::explain::of(view, workload, tenant.as_deref());
+        let has_gpus = workload.spec.gang().iter().any(|group| group.each.gpu_milli > 0);
+        let series = crate::past::gpus::of_attempt(&samples, workload, None).ok().filter(|_| has_gpus);
+        let veil = tenant.map(|tenant| Veil::of(&tenant, view.state, workload, []));
+        let parts = [
+            ("summary", summary(workload, &explanation)),
+            ("gpus", series.as_ref().map(gpus::section).unwrap_or_default()),
+            ("workload", details(view, workload, &explanation)),
+        ];
+        BTreeMap::from(parts.map(|(id, part)| {
+            let mut text = part.into_string();
+            veil.iter().for_each(|veil| veil.text(&mut text));
+            (id, text)
+        }))
     });
-    Ok(BTreeMap::from([("workload", found.await?.ok_or_else(|| no_workload(&key))?)]))
+    found.await?.ok_or_else(|| no_workload(&key))
 }
 
-fn whole(view: &View<'_>, workload: &Workload, explanation: &Explanation) -> Markup {
+/// Returns the parts for a workload that has been deleted since its page was opened.
+pub fn missing() -> BTreeMap<&'static str, String> {
+    let summary = html! { p.problem.deleted role="alert" { "This workload no longer exists." } };
+    [("summary", summary.into_string()), ("gpus", String::new()), ("workload", String::new())].into()
+}
+
+fn summary(workload: &Workload, explanation: &Explanation) -> Markup {
+    let last = workload.attempts.last().map(|attempt| attempt.number);
+    let decision = explanation.decision.as_ref().filter(|_| explanation.waiting.is_none());
+    let choice = decision.and_then(|decision| decision.candidates.first().zip(decision.verdict(0)));
     html! {
-        div.title {
+        @let has_failed_tasks = workload.tasks.as_ref().is_some_and(|tasks| !tasks.failed.is_empty());
+        div.title data-uid=(workload.uid) data-failed-tasks[has_failed_tasks] data-ended[workload.phase.is_terminal()] data-held[workload.spec.hold] data-attempt=[last] {
             h1 { small { (workload.key.namespace) "/" } (workload.key.name) }
             (phase(workload.phase))
         }
-        p.lead { (explanation.summary) }
+        p.lead {
+            (explanation.summary)
+            @if let Some((chosen, verdict)) = choice { br; (chosen.cluster) " was chosen: " (verdict) }
+        }
+    }
+}
+
+/// Renders the place of the log, which `console.js` fills.
+fn log(workload: &Workload) -> Markup {
+    html! {
+        @if workload.spec.array.is_none() && workload.runs.is_none() {
+            section {
+                h2 { "Log" span.count { "the last lines of the last attempt" } }
+                pre #log tabindex="0" role="log" aria-label="Log" aria-live="off" data-path={ "/logs/" (workload.key) } {}
+                p #log-problem .problem role="status" {}
+                noscript { a href={ "/logs/" (workload.key) } { "Open the log" } }
+            }
+        }
+    }
+}
+
+fn details(view: &View<'_>, workload: &Workload, explanation: &Explanation) -> Markup {
+    html! {
         (super::tasks::section(view.state, workload))
         @if !workload.delegates() || explanation.waiting.is_some() { section { h2 { "Why" } (why(explanation)) } }
         @if workload.spec.array.is_none() && workload.runs.is_none() { section { h2 { "Attempts" } (attempts(workload, view.now)) } }

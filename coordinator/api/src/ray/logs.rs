@@ -21,7 +21,15 @@ pub(super) type Chunks = mpsc::Receiver<Result<Vec<u8>, String>>;
 /// Returns the query for the log of an attempt's driver.
 pub(super) fn query(workload: &Workload, attempt: &Attempt, follow: bool) -> LogQuery {
     let id = workload.attempt_id(attempt.number);
-    LogQuery { cluster: attempt.cluster.clone(), attempt: id, follow, timestamps: false, worker: None, container: None }
+    LogQuery {
+        cluster: attempt.cluster.clone(),
+        attempt: id,
+        follow,
+        timestamps: false,
+        worker: None,
+        container: None,
+        events: false,
+    }
 }
 
 /// Turns the bytes of logs into text, as JSON and WebSockets need it.

@@ -7,7 +7,7 @@ use access::secret::{decode, encode};
 use axum::Json;
 use axum::extract::Query;
 use axum::http::request::Parts;
-use axum::http::{HeaderName, header};
+use axum::http::{HeaderName, Method, header};
 use axum::response::{AppendHeaders, IntoResponse, Redirect, Response};
 use maud::html;
 use protocol::api::Status;
@@ -20,6 +20,7 @@ use crate::pages::frame;
 use crate::params::Params;
 use crate::server::Peer;
 
+const CONSOLE_HEADER: &str = "tidewater-console";
 const LOGIN_COOKIE: &str = "tidewater_login";
 /// The time that a user has at the issuer, in seconds.
 const LOGIN_S: u64 = 600;
@@ -37,14 +38,25 @@ struct Login {
     next: String,
 }
 
-/// Returns the ID token in a request's cookies. Pages only read, so it allows no change but signing out.
+/// Returns the ID token in a request's cookies. It allows reads, signing out, and the console's actions.
 pub(super) fn session_cookie(request: &Parts) -> Option<String> {
     let token: String = SESSION_COOKIES.iter().map_while(|name| cookie(request, name)).collect();
-    (!token.is_empty() && (request.method.is_safe() || request.uri.path() == "/auth/logout")).then_some(token)
+    let is_allowed = request.method.is_safe() || request.uri.path() == "/auth/logout" || is_console_action(request);
+    (!token.is_empty() && is_allowed).then_some(token)
+}
+
+/// Browsers send cookies with the requests of any page. But other sites can't add a header without a preflight, which
+/// is never granted, and `http::origin` has compared `Origin` with `Host`. Tokens, bindings and pools are out of reach.
+fn is_console_action(request: &Parts) -> bool {
+    let path = request.uri.path().strip_prefix(crate::ROOT).unwrap_or_default();
+    request.headers.contains_key(CONSOLE_HEADER)
+        && request.headers.contains_key(header::ORIGIN)
+        && matches!(request.method, Method::POST | Method::PATCH)
+        && ["/namespaces/", "/clusters/"].iter().any(|start| path.starts_with(start))
 }
 
 /// Returns true if a browser wants to show the response.
-pub(super) fn is_for_page(request: &Parts) -> bool {
+pub(crate) fn is_for_page(request: &Parts) -> bool {
     text(request, header::ACCEPT).contains("text/html")
 }
 

@@ -79,7 +79,7 @@ pub async fn post_whatif(api: Api, body: RequestBody) -> Result<Json<Changes>, A
     changes.await?.map(Json).map_err(|(edit, fault)| ApiError::Malformed(format!("edits[{edit}]: {fault}")))
 }
 
-async fn simulate<T: Send + 'static>(
+pub(crate) async fn simulate<T: Send + 'static>(
     api: &Api,
     consistency: Consistency,
     simulation: impl FnOnce(engine::State, Capacity, PlannerMemory, UnixMs) -> T + Send + 'static,

@@ -136,9 +136,9 @@ pub(crate) async fn create_one(
     let command = Command::Submit { key: key.clone(), uid, spec }.with_metadata(metadata);
     let (about, reasons) = (Arc::new(key.clone()), dry_run.cache(api.reasons()));
     let look = move |outcome: &Outcome, view: &View<'_>| {
-        (outcome.clone(), submitted(view, &reasons, &about, uid), view.state.grace_period_warning(&about))
+        (outcome.clone(), submitted(view, &reasons, &about, uid), pool_warnings(view.state, &about))
     };
-    let (outcome, copy, shortened) = match submit(api, dry_run, &command, look).await {
+    let (outcome, copy, of_pool) = match submit(api, dry_run, &command, look).await {
         Ok(result) => result,
         Err(ApiError::AlreadyExists(text)) => return Err(name_taken(api, &key, text).await),
         Err(error) => return Err(error),
@@ -147,7 +147,7 @@ pub(crate) async fn create_one(
         Outcome::Submitted { version, existed } => (version, existed),
         other => return Err(ApiError::Unavailable(format!("unexpected result of a submission: {other:?}"))),
     };
-    all_warnings.extend(shortened);
+    all_warnings.extend(of_pool);
     let (found, warnings) = copy.unzip();
     let warnings = match warnings {
         Some(Warnings::Known(warnings)) => warnings,
@@ -169,6 +169,13 @@ pub(crate) async fn create_one(
         Box::new(object.clone())
     });
     Ok(Created { shown, is_new: !existed, warnings: all_warnings })
+}
+
+/// Returns the warnings about what its pools impose on a new workload.
+fn pool_warnings(state: &engine::State, key: &WorkloadKey) -> Vec<String> {
+    let mut warnings = crate::past::budgets::warnings(state, key);
+    warnings.extend(state.grace_period_warning(key));
+    warnings
 }
 
 /// Admits a workload, on another thread if it has a manifest.

@@ -63,6 +63,8 @@ pub struct Switches {
     /// The first data of a dashboard, before it echoes its input; `None` if the agent rejects
     /// connections.
     pub page: Option<&'static str>,
+    /// How far the core's clock is behind, in ms.
+    pub behind_ms: u64,
     /// When certificates expire.
     pub certificates: BTreeMap<Identity, UnixMs>,
     /// Nodes with their devices.
@@ -186,9 +188,9 @@ async fn serve(
     changes: ChangeSender,
 ) {
     let (mut swallowed, mut kept) = (Vec::new(), None);
-    let mut apply = |state: &mut State, command: &Command| {
+    let mut apply = |state: &mut State, command: &Command, now: UnixMs| {
         let index = LogIndex(state.applied.0 + 1);
-        let mut applied = state.apply(index, command, now());
+        let mut applied = state.apply(index, command, now);
         let gone = store_archived(&mut applied, |kept, dropped| store.archive(kept, dropped)).unwrap();
         let mut change = Change::at(index);
         change.add(&mut applied, gone);
@@ -203,7 +205,7 @@ async fn serve(
             swallowed.push(request);
             continue;
         }
-        let now = now();
+        let now = UnixMs(now().0 - switches.behind_ms);
         match request {
             Request::Propose { command, reply } => {
                 let answer = if switches.overloaded {
@@ -211,13 +213,13 @@ async fn serve(
                 } else if switches.unconfirmed > 0 {
                     switches.unconfirmed -= 1;
                     if switches.applied_all_the_same {
-                        let _ = apply(&mut state, &command);
+                        let _ = apply(&mut state, &command, now);
                         Err(ProposeError::Unconfirmed)
                     } else {
                         Err(ProposeError::Lost)
                     }
                 } else {
-                    apply(&mut state, &command).map_err(ProposeError::from)
+                    apply(&mut state, &command, now).map_err(ProposeError::from)
                 };
                 let (plan, status) = beside(&state, &switches, now);
                 reply(answer, &view(&state, &switches, plan.as_ref(), &status, now));

@@ -88,6 +88,10 @@ fn expected(route: &Route) -> (&'static str, Object) {
         ("GET", "/api/v1/namespaces") => ("viewer", Object::Shared),
         ("POST" | "PUT" | "PATCH", "/api/v1/namespaces") => ("submitter", Object::Shared),
         ("GET", "/retention" | "/warnings") => ("viewer", Object::Shared),
+        ("GET", "/usage" | "/budgets" | "/capacity/history" | "/top") => ("viewer", Object::Shared),
+        ("GET", "/ui/submit") => ("submitter", Object::Shared),
+        ("GET", view) if view.starts_with("/ui/") => ("viewer", Object::Shared),
+        ("GET", "/console.js") => ("", Object::Own),
         ("GET", "…/workloadkinds") => ("viewer", Object::Shared),
         (_, "…/workloadkinds") => ("admin", Object::Everything),
         ("PUT", "/retention") => ("admin", Object::Everything),
@@ -111,7 +115,7 @@ fn expected(route: &Route) -> (&'static str, Object) {
         ("POST", "…/W" | "…/workloads" | "…/W/{name}/cancel" | "/dashboard") | ("DELETE", "…/W") => {
             ("submitter", Object::Workload)
         }
-        ("GET", "…/W/{name}/explain" | "…/W/{name}/forecast") => ("viewer", Object::Workload),
+        ("GET", "…/W/{name}/explain" | "…/W/{name}/forecast" | "…/W/{name}/gpus") => ("viewer", Object::Workload),
         ("POST", "…/W/{name}/dashboard" | "…/submissions" | "…/namespaces/submissions") => {
             ("submitter", Object::Workload)
         }

@@ -1,5 +1,6 @@
 //! The API with sign-in. The issuer is that of `dev --secure`; the system tests use those of others.
 
+mod console;
 mod issuers;
 mod limits;
 mod matrix;
@@ -8,6 +9,7 @@ mod samples;
 mod sessions;
 mod spans;
 mod tokens;
+mod usage;
 mod visibility;
 
 use std::sync::Arc;

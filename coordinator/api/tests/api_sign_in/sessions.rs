@@ -93,7 +93,7 @@ async fn authentication_survives_key_rotation_and_issuer_outage() {
 }
 
 #[tokio::test]
-async fn cookie_is_read_only() {
+async fn cookie_alone_is_read_only() {
     let site = Site::start().await;
     let cookie = format!("theme=dark; tidewater_session={}", site.root);
     assert_eq!(site.api.ask("GET", "/", &[("cookie", &cookie)], "").await.code, 200);

@@ -39,7 +39,7 @@ pub struct Global {
     /// The namespace [default: the manifest's, or else `default`]
     #[arg(long, short, global = true, value_name = "NAME")]
     pub namespace: Option<Namespace>,
-    /// Output format: table, wide (more columns), json or yaml (objects of the API), or name
+    /// Output format: table, wide (more columns), json or yaml (objects of the API), name, or csv (usage, past capacity)
     #[arg(long, short, global = true, value_enum, default_value_t = Format::Table, value_name = "FORMAT")]
     #[arg(hide_possible_values = true)]
     pub output: Format,
@@ -74,6 +74,8 @@ pub enum Format {
     Yaml,
     /// The names of workloads, one on each line
     Name,
+    /// A table for spreadsheets
+    Csv,
 }
 
 /// All commands.
@@ -117,8 +119,14 @@ pub enum Command {
     Forget(commands::forget::Args),
     /// List the tasks of an array
     Tasks(commands::tasks::Args),
-    /// Show free GPUs by cluster and model, and whether a gang would fit
+    /// Show free GPUs by cluster and model, now or in the past, and whether a gang would fit
     Capacity(commands::capacity::Args),
+    /// Show the GPU-hours that were used, what they cost, and how long workloads waited
+    Usage(commands::usage::Args),
+    /// Show how much of each budget is used
+    Budgets,
+    /// Show who holds idle GPUs, or how each GPU of a workload has worked
+    Top(commands::top::Args),
     /// Simulate changes of the fleet, the pools or the queue
     Whatif(Box<commands::whatif::Args>),
     /// List clusters, or the nodes of one
@@ -221,6 +229,7 @@ pub const GROUPS: &[(&str, &[&str])] = &[
             "doctor",
         ],
     ),
+    ("Usage and cost", &["usage", "budgets", "top"]),
     ("Access", &["login", "logout", "whoami", "auth", "token", "access", "audit", "credential"]),
     ("Installation", &["install", "join", "uninstall"]),
     ("Backups", &["backup", "restore", "resume"]),

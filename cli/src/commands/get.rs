@@ -164,7 +164,7 @@ async fn watch(
             continue;
         }
         match out.format {
-            Format::Table | Format::Wide => out.print(&widths.line(&object, gone, namespaces, out))?,
+            Format::Table | Format::Wide | Format::Csv => out.print(&widths.line(&object, gone, namespaces, out))?,
             Format::Name => out.object(&object, String::new)?,
             // Each object is on one line, so that programs can read the output while it grows.
             Format::Json => out.print(&format!("{}\n", serde_json::to_string(&event(&object, gone))?))?,

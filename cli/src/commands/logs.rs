@@ -49,6 +49,9 @@ pub struct Args {
     /// Begin each line with its time
     #[arg(long)]
     timestamps: bool,
+    /// Show the Kubernetes events of its pods instead
+    #[arg(long, conflicts_with_all = ["follow", "worker", "index", "tail", "since"])]
+    events: bool,
 }
 
 /// Runs the command.
@@ -58,6 +61,14 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
 }
 
 async fn print(client: &Client, key: &WorkloadKey, args: Args, out: &Out) -> anyhow::Result<()> {
+    if args.events {
+        let mut events = progress::with_spinner("waiting for the server", client.pod_events(key, args.attempt)).await?;
+        let mut filter = LogFilter::for_stdout();
+        while let Some(chunk) = events.next().await? {
+            out.bytes(&filter.pass(&chunk))?;
+        }
+        return Ok(());
+    }
     let from = args.attempt.map_or(FirstAttempt::Last, FirstAttempt::Only);
     let ago = |span: Span| {
         SystemTime::now().checked_sub(Duration::from_millis(span.0)).map_or(UNIX_EPOCH, |at| at.max(UNIX_EPOCH))

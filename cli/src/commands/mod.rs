@@ -7,6 +7,7 @@ pub mod audit;
 pub mod auth;
 #[cfg(feature = "server")]
 pub mod backup;
+pub mod budgets;
 pub mod cancel;
 pub mod capacity;
 pub mod cluster;
@@ -44,7 +45,9 @@ mod selection;
 pub mod submit;
 pub mod tasks;
 pub mod token;
+pub mod top;
 pub mod upgrade;
+pub mod usage;
 pub mod wait;
 pub mod wait_for;
 pub mod whatif;
@@ -86,6 +89,14 @@ pub async fn run(cli: Cli, out: Out) -> anyhow::Result<()> {
     {
         return Err(Failure::input("--output name is for commands that list or change workloads: use json here").into());
     }
+    let has_csv =
+        matches!(&cli.command, Command::Usage(_)) || matches!(&cli.command, Command::Capacity(args) if args.is_past());
+    if out.format == Format::Csv && !has_csv {
+        return Err(Failure::input(
+            "--output csv is for `usage`, and for `capacity` with --at or --since: use json here",
+        )
+        .into());
+    }
     // A shell applies the limit itself, because it must free its resources then.
     let limit = cli.global.timeout.filter(|_| !matches!(cli.command, Command::Shell(_)));
     let work = Box::pin(dispatch(cli.command, cli.global.clone(), out));
@@ -122,6 +133,9 @@ async fn dispatch(command: Command, global: Global, out: Out) -> anyhow::Result<
         Command::Tasks(args) => tasks::run(args, &global, &out).await,
         Command::Rerun(args) => rerun::run(args, &global, &out).await,
         Command::Capacity(args) => capacity::run(args, &global, &out).await,
+        Command::Usage(args) => usage::run(args, &global, &out).await,
+        Command::Budgets => budgets::run(&global, &out).await,
+        Command::Top(args) => top::run(args, &global, &out).await,
         Command::Whatif(args) => whatif::run(*args, &global, &out).await,
         Command::Pools(args) => pools::run(args, &global, &out).await,
         Command::Pool(args) => pool::run(args, &global, &out).await,

@@ -6,6 +6,7 @@ pub mod capacity;
 pub mod clusters;
 pub mod data;
 pub mod explanation;
+pub mod gpus;
 pub mod kinds;
 pub mod log_text;
 pub mod nodes;
@@ -18,6 +19,7 @@ pub mod streamed;
 pub mod table;
 pub mod tasks;
 pub mod upgrade;
+pub mod usage;
 pub mod workload;
 
 use std::io::{IsTerminal, Write};
@@ -92,7 +94,7 @@ impl Out {
             Format::Json => self.print(&json(object)?),
             Format::Yaml => self.print(&yaml(object)?),
             Format::Name => self.print(&names(&serde_json::to_value(object)?)),
-            Format::Table | Format::Wide => self.print(&people()),
+            Format::Table | Format::Wide | Format::Csv => self.print(&people()),
         }
     }
 

@@ -15,6 +15,7 @@ use coordinator::code::{Bucket, CodeSettings};
 use coordinator::identity::renewal::RenewalIssuer;
 use coordinator::identity::workload_tokens::IssuerUrl;
 use coordinator::replica::StorageLimits;
+use history::logs::{LogSettings, LogStore};
 use protocol::identity::Identity;
 use protocol::ids::ReplicaId;
 use protocol::quic::{Address, Credentials};
@@ -88,6 +89,16 @@ pub struct Args {
     /// How long code is kept after its last use. Workloads that have not ended always keep theirs
     #[arg(long, value_name = "TIME", default_value = "14d")]
     pub code_expiry: Span,
+    /// Keep the logs of ended attempts in this bucket instead of the replicas' disks, with the same variables as
+    /// --code-store
+    #[arg(long, value_name = "s3://BUCKET/PREFIX")]
+    pub log_store: Option<Bucket>,
+    /// The maximum size of those logs; with 0Mi, none are kept
+    #[arg(long, value_name = "SIZE", default_value = "1Gi")]
+    pub max_logs: DataSize,
+    /// How long those logs are kept
+    #[arg(long, value_name = "TIME", default_value = "30d")]
+    pub log_expiry: Span,
     /// The requests of pods in submitted manifests that have none. A LimitRange of their namespace
     /// takes precedence
     #[arg(long, value_name = "cpu=N,memory=SIZE", default_value_t)]
@@ -134,6 +145,8 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     };
     let gate = access.map(|access| Gate::new(access, || AuditLog::open(&audit_dir), args.http)).transpose()?;
     let running = coordinator::run::start(config).await?;
+    let logs = LogSettings { bucket: args.log_store, max_bytes: bytes(args.max_logs), expiry: args.log_expiry };
+    let logs = LogStore::open(logs, &running.installation.data_dir).context("--log-store")?;
     let (allowed_hosts, default_requests) = (args.allowed_hosts, args.default_requests);
     let listeners = api::Listeners { http, probes, allowed_hosts, default_requests, gate: gate.clone() };
     // A runtime can't be dropped within another, and this one is needed until the process ends.
@@ -141,7 +154,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let served = {
         let _entered = api_runtime.enter();
         let pool_metrics = if args.public_pool_metrics { PoolMetrics::Public } else { PoolMetrics::Private };
-        api::serve_beside_with(&running, listeners, pool_metrics)
+        api::serve_beside_with(&running, listeners, pool_metrics, logs)
     };
     let http = served.with_context(|| format!("--http {}", args.http))?;
     if gate.is_none() {

@@ -165,7 +165,7 @@ fn print(frame: &NodeFrame, format: Format) -> anyhow::Result<()> {
     match format {
         Format::Json => println!("{}", serde_json::to_string_pretty(frame)?),
         Format::Yaml => print!("{}", serde_saphyr::to_string(frame)?),
-        Format::Table | Format::Wide | Format::Name => {
+        Format::Table | Format::Wide | Format::Name | Format::Csv => {
             let unknown = || "unknown".to_owned();
             println!("driver: {}", serde_json::to_string(&frame.driver)?);
             for device in &frame.devices {

@@ -20,6 +20,7 @@ mod clients;
 mod clouds;
 mod commands;
 mod conformance;
+mod console;
 mod cordons;
 mod crashes;
 mod cut;
@@ -79,6 +80,7 @@ mod tokens;
 mod torch;
 mod upgrades;
 mod upkeep;
+mod usage;
 mod users;
 mod workstation;
 
@@ -129,6 +131,8 @@ const TESTS: &[(&str, Test)] = &[
     ("cordons::node_drain_moves_whole_gang", cordons::node_drained),
     ("arrays::each_index_runs_once_across_restart_and_rerun", arrays::sweep),
     ("schedules::cron_jobs_behave_as_on_kubernetes", schedules::cron_jobs::behave_as_on_kubernetes),
+    ("usage::outlives_leader_workloads_and_cluster", usage::outlives_its_sources),
+    ("console::every_action_works_by_keyboard", console::actions),
     ("prices::new_prices_need_no_restart", prices::reloaded),
     ("demo::succeeds_and_cleans_up", demo::plain),
     ("demo::survives_leader_kill", demo::chaos),

@@ -241,11 +241,19 @@ pub fn idle_timeout(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
         federation.api.until(name, &["Running"], TIMEOUT)?;
         until(&federation, "n-1", "with the job's GPU held", |node| states(node) == expected)?;
     }
+    let run = |arguments: &[&str]| command(test_env, &federation, arguments);
+    let idle =
+        wait_for("readings", TIMEOUT, || Ok(Some(run(&["top", "--idle"])?.out).filter(|out| out.contains("0%"))))?;
+    ensure!(idle.contains(" idle ") && !idle.contains("busy"), "{idle}");
     let ended = federation.api.until("idle", &["Failed"], Duration::from_secs(120) + TIMEOUT)?;
     ensure!(ended["status"]["timeline"].to_string().contains("idle"), "{ended:#}");
     until(&federation, "n-1", "with the idle GPU free", |node| states(node) == ["held", "free"])?;
     let busy = federation.api.workload("busy")?;
     ensure!(busy["status"]["phase"] == "Running", "{busy:#}");
+    run(&["top", "busy"])?.prints("35%")?;
+    let usage = federation.api.get("/usage")?["total"].take();
+    let seconds = |field: &str| usage[field].as_f64().unwrap_or(0.0) * 3600.0;
+    ensure!(seconds("activeGpuHours") > 20.0 && seconds("idleGpuHours") > 20.0, "{usage}");
     federation.api.cancel("busy")?;
     federation.api.until("busy", &["Cancelled"], TIMEOUT)?;
     node.terminate()?;

@@ -88,6 +88,8 @@ pub fn frameworks(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
             scene.succeeds(name, &says, follower)?;
         }
         ensure!(worker("batch", "1")?.with_code(0)?.out == second, "the kept log of worker 1 differs");
+        let of_spark = || Ok(cli(&["logs", "--worker", "0", "spark"])?.out.contains("Executor").then_some(()));
+        wait_for("the kept log of an executor", TIMEOUT, of_spark)?;
         let response = page.join().map_err(|_| anyhow::anyhow!("the visit of Ray's dashboard panicked"))??;
         ensure!(response.contains("ray_version"), "Ray's dashboard says {response}");
         anyhow::Ok(())
@@ -146,7 +148,8 @@ fn an_image_that_nobody_has(
         Ok((why.contains("ImagePull") && why.contains(image)).then_some(()))
     })?;
     federation.api.cancel(name)?;
-    federation.api.until(name, &["Cancelled"], TIMEOUT).map(drop)
+    federation.api.until(name, &["Cancelled"], TIMEOUT)?;
+    cli(&["logs", "--events", name])?.with_code(0)?.prints("Failed to pull image")
 }
 
 struct Scenario<'a, F> {

@@ -81,7 +81,7 @@ fn bytes_in(path: &std::path::Path) -> u64 {
     }
 }
 
-/// With `--code-store`, MinIO has the code and the coordinators' disks don't.
+/// With `--code-store` and `--log-store`, MinIO has code and logs and the coordinators' disks don't. Jobs end without it.
 pub fn in_a_bucket(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     if Command::new("minio").arg("--version").output().is_err() {
         return Ok(TestResult::Unsupported("minio is not installed".into()));
@@ -100,7 +100,8 @@ pub fn in_a_bucket(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     wait_for("MinIO", TIMEOUT, || Ok(std::net::TcpStream::connect(&address).ok()))?;
 
     let mut federation = Federation::prepare(test_env, 1)?;
-    federation.coordinator_arguments = ["--code-store", "s3://code/fleet"].map(str::to_owned).into();
+    federation.coordinator_arguments =
+        ["--code-store", "s3://code/fleet", "--log-store", "s3://code/logs"].map(str::to_owned).into();
     federation.coordinator_variables = vec![
         ("AWS_ENDPOINT_URL", format!("http://{address}").leak()),
         ("AWS_ACCESS_KEY_ID", user),
@@ -118,10 +119,12 @@ pub fn in_a_bucket(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
         "#,
     )?;
     ensure!(bytes_in(&bucket.join("fleet")) > 5_000_000 && bytes_in(&federation.data_dir(1).join("code")) == 0);
+    wait_for("a kept log", TIMEOUT, || Ok((bytes_in(&bucket.join("logs")) > 0).then_some(())))?;
     minio.kill();
     laptop.run("fails 4 'code' submit --retry-for 1s --code project -- true")?;
     // The cluster has fetched this code before.
     laptop.run("tidewater release later; tidewater wait later")?;
+    laptop.run("tidewater cluster drain north; fails 1 'logs of 1 attempt' tidewater cluster remove north")?;
     federation.stop()?;
     Ok(TestResult::Passed)
 }

@@ -1,9 +1,13 @@
 //! Headless Chromium, for tests of web pages.
 
+mod tab;
+
 use std::ffi::OsStr;
 use std::io;
 use std::path::Path;
 use std::process::Command;
+
+pub use tab::Tab;
 
 /// The program of Debian's package.
 pub const CHROMIUM: &str = "/usr/bin/chromium";
@@ -27,17 +31,33 @@ pub fn run(profile: &Path, arguments: &[impl AsRef<OsStr>]) -> io::Result<String
 }
 
 fn run_once(profile: &Path, arguments: &[impl AsRef<OsStr>]) -> io::Result<String> {
-    let output = Command::new(CHROMIUM)
-        .args(["--headless", "--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run"])
-        .args(["--disable-background-networking", "--disable-component-update", "--disable-sync"])
-        .args(["--disable-dev-shm-usage", "--hide-scrollbars"])
-        .arg(format!("--user-data-dir={}", profile.display()))
-        .args(arguments)
-        .output()?;
+    let output = Command::new(CHROMIUM).args(options(profile)).args(arguments).output()?;
     let messages = String::from_utf8_lossy(&output.stderr);
     // It exits with 0 even if the page was not loaded.
     if !output.status.success() || messages.contains("Page load failed") {
         return Err(io::Error::other(format!("{}: {messages}", output.status)));
     }
     String::from_utf8(output.stdout).map_err(io::Error::other)
+}
+
+fn options(profile: &Path) -> Vec<String> {
+    let fixed = "--headless --no-sandbox --disable-gpu --disable-quic --no-first-run --disable-background-networking \
+                 --disable-component-update --disable-sync --disable-dev-shm-usage --hide-scrollbars";
+    fixed.split(' ').map(str::to_owned).chain([format!("--user-data-dir={}", profile.display())]).collect()
+}
+
+/// Runs a test and all that it starts in a network namespace of their own, because a page's own requests can't be
+/// repeated after one of the `INTERRUPTIONS`. Without the right to create one, no test adds interfaces either.
+pub fn in_own_network<T: Send>(test: impl FnOnce() -> T + Send) -> T {
+    let isolated = || {
+        // SAFETY: this changes only the network of the calling thread, which has no sockets yet.
+        #[allow(unsafe_code)]
+        if unsafe { libc::unshare(libc::CLONE_NEWNET) } == 0 {
+            let status = Command::new("ip").args(["link", "set", "lo", "up"]).status();
+            assert!(status.is_ok_and(|status| status.success()), "`ip` has failed: install the package iproute2");
+        }
+        test()
+    };
+    std::thread::scope(|threads| threads.spawn(isolated).join())
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }

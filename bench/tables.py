@@ -175,13 +175,25 @@ def code(data: Any) -> Iterator[Row]:
         yield Row(figure, result, "2,000 ms for the smaller", added <= 2000, in_readme=not prefix)
 
 
+def history(data: Any) -> Iterator[Row]:
+    profile = data["about"]["profile"]
+    figure = f"Usage of 30 days, out of a year of {data['attempts']:,} synthetic attempts, profile `{profile}`"
+    result = "p99 {usage_p99_ms:,.0f} ms; of the whole year {usage_of_year_p99_ms:,.0f} ms".format_map(data)
+    yield Row(figure, result, "p99 500 ms", max(data["usage_p99_ms"], data["usage_of_year_p99_ms"]) <= 500)
+    for figure, key, target in [
+        ("Past capacity of 10,000 nodes", "capacity_p99_ms", 200),
+        (f"The console's slowest view, with {data['workloads']:,} workloads", "page_p99_ms", 300),
+    ]:
+        yield Row(figure, f"p99 {data[key]:,.0f} ms", f"p99 {target} ms", data[key] <= target, in_readme=False)
+
+
 def load(name: str) -> Any:
     return json.loads((ROOT / "bench/results" / f"{name}.json").read_text(encoding="utf-8"))
 
 
 def table(*, all_rows: bool) -> str:
     text = "| Benchmark | Figure | Measured | Target | Met |\n|---|---|---|---|---|\n"
-    for benchmark in (full, ingest, plan, durable, failover, footprint, quality, landing, waits, array, code):
+    for benchmark in (full, ingest, plan, durable, failover, footprint, quality, landing, waits, array, code, history):
         name = benchmark.__name__
         for row in benchmark(load(name)):
             if all_rows or row.in_readme:

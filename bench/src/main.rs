@@ -15,6 +15,7 @@ mod durable;
 mod etcd;
 mod failover;
 mod federation;
+mod filler;
 mod footprint;
 mod full;
 mod grace;
@@ -24,6 +25,7 @@ mod kubernetes_api;
 mod landing;
 mod load;
 mod nodes;
+mod past;
 mod plan;
 mod quality;
 mod query;
@@ -73,6 +75,8 @@ enum Name {
     Code,
     /// One replica with 1,000,000 workloads: memory, restart, pages, snapshots
     Records,
+    /// Usage, past capacity and the console, with a year of 1,000,000 attempts
+    History,
     /// Waits of the jobs in the Philly trace, by policy
     Waits,
     /// Work that preempted training loops and a Ray Train job lose
@@ -138,6 +142,7 @@ fn main() -> ExitCode {
         Name::Query => query::run(args.quick),
         Name::Array => array::run(args.quick),
         Name::Records => records::run(args.quick),
+        Name::History => past::run(args.quick),
         Name::Waits => waits::run(args.quick, args.save),
     };
     let steal_percent = 100.0 * usage::steal().saturating_sub(stolen).div_duration_f64(began.elapsed());

@@ -185,6 +185,8 @@ def history(data: Any) -> Iterator[Row]:
         (f"The console's slowest view, with {data['workloads']:,} workloads", "page_p99_ms", 300),
     ]:
         yield Row(figure, f"p99 {data[key]:,.0f} ms", f"p99 {target} ms", data[key] <= target, in_readme=False)
+    result = "{disk_mib:,.0f} MiB, of which samples {samples_mib:,.0f} MiB".format_map(data)
+    yield Row("A replica's disk after that year, without logs", result, "none", met=True, in_readme=False)
 
 
 def load(name: str) -> Any:

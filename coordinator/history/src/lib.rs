@@ -42,6 +42,18 @@ pub enum HistoryError {
     Record(#[from] CodecError),
 }
 
+impl HistoryError {
+    /// Returns true if the content of the file is wrong. A full or failing disk says nothing about that.
+    fn is_damage(&self) -> bool {
+        use std::io::ErrorKind::{InvalidData, UnexpectedEof};
+        match self {
+            Self::Samples(redb::Error::Io(cause)) => matches!(cause.kind(), InvalidData | UnexpectedEof),
+            Self::Samples(redb::Error::PreviousIo | redb::Error::DatabaseAlreadyOpen) => false,
+            _ => true,
+        }
+    }
+}
+
 macro_rules! store_errors {
     ($($error:ty),*) => {$(
         impl From<$error> for HistoryError {

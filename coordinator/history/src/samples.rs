@@ -38,6 +38,8 @@ struct Inner {
 
 #[derive(Default)]
 pub(crate) struct Unwritten {
+    /// Why the file could not be opened.
+    unreported: Option<HistoryError>,
     minute: UnixMs,
     capacity: Sums<2, 8>,
     activity: Sums<5, 2>,
@@ -53,20 +55,24 @@ impl std::fmt::Debug for Samples {
 }
 
 impl Samples {
-    /// Opens the file in a data directory. Nothing else depends on samples, so a file that can't be opened is set
-    /// aside, and without a disk they are kept in memory.
+    /// Opens the file in a data directory. Nothing else depends on samples, so a damaged file is set aside. After any
+    /// other error they are kept in memory, and the first [`Samples::record`] returns that error.
     pub fn open(data_dir: &Path) -> Self {
         let file = data_dir.join(FILE);
         let open = || guarded(|| Self::with(Database::builder().set_cache_size(CACHE_BYTES).create(&file)?));
         let opened = open().or_else(|error| {
+            if !error.is_damage() {
+                return Err(error);
+            }
             let aside = file.with_extension("damaged");
             tracing::error!(%error, file = %aside.display(), "the history of capacity and activity begins anew");
             let _ = std::fs::rename(&file, aside);
             open()
         });
         opened.unwrap_or_else(|error| {
-            tracing::error!(%error, "samples are only kept in memory");
-            Self::in_memory()
+            let samples = Self::in_memory();
+            samples.lock().unreported = Some(error);
+            samples
         })
     }
 
@@ -78,7 +84,8 @@ impl Samples {
 
     fn with(db: Database) -> Result<Self, HistoryError> {
         let samples = Self(Arc::new(Inner { db, unwritten: Mutex::default() }));
-        samples.flush()?;
+        // This creates the tables.
+        samples.write(&mut samples.lock(), UnixMs(0), true)?;
         let last = CAPACITY.last(&samples.0.db.begin_read()?, MINUTE_MS)?;
         samples.lock().sizes = last.as_ref().map(capacity::sizes).unwrap_or_default();
         Ok(samples)
@@ -95,7 +102,7 @@ impl Samples {
     /// Adds a sample that stands for `ms` of time. Readings count only for attempts that the state has in their cluster.
     ///
     /// # Errors
-    /// The last minute could not be written, and is lost.
+    /// The last minute could not be written and is lost, or the file could not be opened.
     pub fn record(
         &self,
         (at, ms): (UnixMs, u64),
@@ -127,7 +134,7 @@ impl Samples {
         unwritten.activity.covered_ms += ms;
         let Unwritten { capacity: sums, sizes, .. } = &mut *unwritten;
         capacity.add_to(sums, sizes, ms);
-        written
+        unwritten.unreported.take().map_or(written, Err)
     }
 
     /// Writes everything that is in memory.
@@ -137,7 +144,7 @@ impl Samples {
     pub fn flush(&self) -> Result<(), HistoryError> {
         let mut unwritten = self.lock();
         let minute = unwritten.minute;
-        self.write(&mut unwritten, minute, true)
+        if unwritten.capacity.covered_ms == 0 { Ok(()) } else { self.write(&mut unwritten, minute, true) }
     }
 
     fn write(&self, unwritten: &mut Unwritten, now: UnixMs, is_last: bool) -> Result<(), HistoryError> {

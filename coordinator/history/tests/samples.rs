@@ -81,6 +81,15 @@ fn damaged_file_is_set_aside() {
 }
 
 #[test]
+fn unavailable_file_stays_and_is_reported() {
+    let folder = tempfile::tempdir().unwrap();
+    let _holder = Samples::open(folder.path());
+    let recorded =
+        Samples::open(folder.path()).record((UnixMs(START), 1), fleet(8), &World::new().state, &Readings::new());
+    assert!(recorded.is_err() && !folder.path().join(FILE).with_extension("damaged").exists());
+}
+
+#[test]
 fn held_time_is_active_idle_or_unmeasured() {
     let mut world = World::new();
     world.submit(0, 4);

@@ -136,6 +136,8 @@ pub fn ends_and_comes_back(test_env: &TestEnvironment) -> anyhow::Result<TestRes
 pub fn ends_while_starting(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     let dir = test_env.path("dev").display().to_string();
     for wait_ms in [30, 150, 400, 900] {
+        // The lock of the last round would say that this one has begun.
+        let _ = std::fs::remove_file(test_env.path("dev/lock"));
         let mut program = test_env.start("early", &["dev", "--data-dir", &dir, "--port", "0"])?;
         // Before it handles the signal, SIGTERM ends it like any other process.
         wait_for("the lock", TIMEOUT, || Ok(test_env.path("dev/lock").exists().then_some(())))?;

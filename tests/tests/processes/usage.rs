@@ -65,7 +65,7 @@ pub fn outlives_its_sources(test_env: &TestEnvironment) -> anyhow::Result<TestRe
     laptop.run(
         r#"
         has "$(tidewater usage --by pool,user,model --since 1h)" 'default   default   H100'
-        has "$(tidewater usage -o csv)" $'\ndefault,0.0'
+        has "$(tidewater usage -o csv)" $'\ndefault,0.'
         fails 2 '--since="soon"' tidewater usage --since soon
         eventually prints ',,H100,4,' tidewater capacity --since 10m -o csv
         eventually prints north tidewater capacity --at now

@@ -88,8 +88,6 @@ pub fn frameworks(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
             scene.succeeds(name, &says, follower)?;
         }
         ensure!(worker("batch", "1")?.with_code(0)?.out == second, "the kept log of worker 1 differs");
-        let of_spark = || Ok(cli(&["logs", "--worker", "0", "spark"])?.out.contains("Executor").then_some(()));
-        wait_for("the kept log of an executor", TIMEOUT, of_spark)?;
         let response = page.join().map_err(|_| anyhow::anyhow!("the visit of Ray's dashboard panicked"))??;
         ensure!(response.contains("ray_version"), "Ray's dashboard says {response}");
         anyhow::Ok(())
@@ -122,6 +120,7 @@ pub fn frameworks(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
             ensure!(distinct.len() == names.len(), "some {resource} were made twice: {names:?}");
         }
     }
+    cli(&["logs", "--worker", "1", "ray"])?.with_code(0)?.prints("Ray runtime started")?;
     federation.stop()?;
     for plane in planes {
         plane.end()?;

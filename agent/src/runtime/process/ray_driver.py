@@ -98,10 +98,11 @@ class Job:
     def joined(self):
         return sum(raylet.get("state") == "ALIVE" for raylet in self.raylets())
 
-    def check_head(self):
+    def check_head(self, node_id):
         """The head's raylet supervises the job. If it gives up, `ray start` goes on, and the job's status never changes."""
         for raylet in self.raylets():
-            if raylet.get("isHeadNode") and raylet.get("state") == "DEAD":
+            # Ray no longer marks a dead node as the head.
+            if node_id and raylet.get("nodeId") == node_id and raylet.get("state") == "DEAD":
                 self.fail("infrastructure", f"Ray's head has ended: {raylet.get('stateMessage')}")
 
     def submit(self):
@@ -139,7 +140,7 @@ class Job:
                 last_response = time.monotonic()
                 if info and not info.get("end_time") and last_response - last_check > HEAD_CHECK_S:
                     last_check = last_response
-                    self.check_head()
+                    self.check_head(info.get("driver_node_id"))
             except Unreachable as error:
                 if time.monotonic() - last_response > RESPONSE_TIMEOUT_S:
                     self.fail("infrastructure", f"Ray's head does not respond any more: {error}")

@@ -101,7 +101,7 @@ class Job:
     def check_head(self, node_id):
         """The head's raylet supervises the job. If it gives up, `ray start` goes on, and the job's status never changes."""
         for raylet in self.raylets():
-            # Ray no longer marks a dead node as the head.
+            # A dead node's record does not say that it was the head.
             if node_id and raylet.get("nodeId") == node_id and raylet.get("state") == "DEAD":
                 self.fail("infrastructure", f"Ray's head has ended: {raylet.get('stateMessage')}")
 

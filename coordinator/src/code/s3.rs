@@ -13,7 +13,12 @@ use object_store::prefix::PrefixStore;
 use object_store::{ClientOptions, ObjectStore, RetryConfig};
 use sign_in::client::{ClientTls, with_tls};
 
+/// The time for a request with a small body.
 const REQUEST_TIME: Duration = Duration::from_secs(30);
+/// The slowest upload that is waited for. A log may have 16 MiB.
+const MIN_BYTES_PER_SECOND: u64 = 128 << 10;
+/// The time for a download that never pauses for `REQUEST_TIME`.
+const DOWNLOAD_TIME: Duration = Duration::from_secs(300);
 
 /// A bucket with a prefix: `s3://BUCKET/PREFIX`. Its endpoint, region and credentials come from the `AWS_` variables.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,22 +66,31 @@ impl HttpConnector for Connector {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
         let failed = |source| object_store::Error::Generic { store: "S3", source };
         let builder = with_tls(&ClientTls { trusts_machine: true, ..ClientTls::default() });
-        let client = builder.map_err(|error| failed(error.into()))?.timeout(REQUEST_TIME).build();
+        let client = builder.map_err(|error| failed(error.into()))?.build();
         Ok(HttpClient::new(Service(client.map_err(|error| failed(error.into()))?)))
     }
 }
 
 #[async_trait::async_trait]
 impl HttpService for Service {
-    /// Buffers both bodies. No object is larger than some megabytes.
+    /// Buffers both bodies. No object is larger than a log.
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let failed = |error: reqwest::Error| {
-            HttpError::new(if error.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Interrupted }, error)
-        };
         let (head, body) = request.into_parts();
-        let request = self.0.request(head.method, head.uri.to_string()).headers(head.headers);
-        let response = request.body(body.collect().await?.to_bytes()).send().await.map_err(failed)?;
-        let (head, body) = http::Response::from(response).into_parts();
-        Ok(HttpResponse::from_parts(head, body.collect().await.map_err(failed)?.to_bytes().into()))
+        let body = body.collect().await?.to_bytes();
+        let patience = REQUEST_TIME + Duration::from_secs(body.len() as u64 / MIN_BYTES_PER_SECOND);
+        let request = self.0.request(head.method, head.uri.to_string()).headers(head.headers).body(body);
+        let mut response = within(patience, request.timeout(patience + DOWNLOAD_TIME).send()).await?;
+        let mut body = vec![];
+        while let Some(chunk) = within(REQUEST_TIME, response.chunk()).await? {
+            body.extend(chunk);
+        }
+        Ok(HttpResponse::from_parts(http::Response::from(response).into_parts().0, body.into()))
     }
+}
+
+async fn within<T>(time: Duration, step: impl Future<Output = reqwest::Result<T>>) -> Result<T, HttpError> {
+    let result = tokio::time::timeout(time, step).await.map_err(|late| HttpError::new(HttpErrorKind::Timeout, late))?;
+    result.map_err(|error| {
+        HttpError::new(if error.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Interrupted }, error)
+    })
 }

@@ -120,6 +120,9 @@ pub fn in_a_bucket(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     )?;
     ensure!(bytes_in(&bucket.join("fleet")) > 5_000_000 && bytes_in(&federation.data_dir(1).join("code")) == 0);
     wait_for("a kept log", TIMEOUT, || Ok((bytes_in(&bucket.join("logs")) > 0).then_some(())))?;
+    laptop.run("submit --wait -- sh -c 'yes $(printf %0999d 0) | head -c 20000000'")?;
+    wait_for("the longest log", TIMEOUT, || Ok((bytes_in(&bucket.join("logs")) > 16_000_000).then_some(())))?;
+    ensure!(bytes_in(&bucket.join("logs")) < 17 << 20, "a log of 20 MB is kept completely");
     minio.kill();
     laptop.run("fails 4 'code' submit --retry-for 1s --code project -- true")?;
     // The cluster has fetched this code before.

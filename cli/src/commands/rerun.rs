@@ -1,7 +1,7 @@
 //! `tidewater rerun`: submits a copy of an ended workload, or runs the failed tasks of an array again.
 
+use protocol::api::WorkloadObject;
 use protocol::api::reasons::Grouped;
-use protocol::api::{Metadata, WorkloadObject};
 use protocol::ids::{WorkloadKey, WorkloadName};
 use protocol::workload::IndexSet;
 use tidewater_client::{Client, Entry};
@@ -14,9 +14,6 @@ use crate::exit::Failure;
 use crate::render::workload::{is_terminal, phase_of, tasks_of};
 use crate::render::{Out, progress};
 use crate::server::{PATIENCE_TO_CHANGE, connect};
-
-/// The annotation of a copy with the name of the first workload.
-const ORIGINAL: &str = "tidewater.dev/rerun-of";
 
 /// Arguments of `tidewater rerun`.
 #[derive(Debug, clap::Args)]
@@ -77,20 +74,15 @@ async fn rerun_tasks(client: &Client, key: &WorkloadKey, indexes: Option<IndexSe
 }
 
 fn copy(old: WorkloadObject, name: Option<NameArg>) -> Result<Entry, Failure> {
-    let Metadata { name: old_name, namespace, labels, mut annotations, .. } = old.metadata.clone();
     if !is_terminal(&old) {
-        let phase = phase_of(&old);
+        let (name, phase) = (&old.metadata.name, phase_of(&old));
         return Err(Failure::Workload(format!(
-            "{old_name} has not ended ({phase}): cancel it, or wait for it, and try again"
+            "{name} has not ended ({phase}): cancel it, or wait for it, and try again"
         )));
     }
-    // kubectl would take the copy for the object of the same file.
-    annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
-    let original = annotations.entry(ORIGINAL.into()).or_insert_with(|| old_name.to_string());
-    let name = name.unwrap_or_else(|| NameArg::generated(original));
-    let metadata = Metadata { labels, annotations, ..Metadata::named(old_name, namespace) };
-    let mut entry = Entry::from(WorkloadObject { metadata, status: None, ..old });
-    entry.workload.spec.hold = false;
-    name.apply(&mut entry);
+    let mut entry = Entry::rerun_of(old);
+    if let Some(name) = name {
+        name.apply(&mut entry);
+    }
     Ok(entry)
 }

@@ -1,6 +1,6 @@
 //! Workloads as they were read, and names that are generated for them.
 
-use protocol::api::WorkloadObject;
+use protocol::api::{Metadata, WorkloadObject};
 use protocol::ids::{BadName, Uid, WorkloadName};
 use ring::digest::{SHA256, digest};
 use serde::{Serialize, Serializer};
@@ -12,6 +12,10 @@ const LETTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 const SUFFIX: usize = 5;
 /// The longest prefix that is used. A longer one is cut, as in Kubernetes.
 const MAX_PREFIX: usize = 63 - SUFFIX;
+/// The most characters that a generated name takes from another text.
+const MAX_STEM: usize = 40;
+/// The annotation of a copy with the name of the first workload.
+const ORIGINAL: &str = "tidewater.dev/rerun-of";
 
 /// A workload that was read.
 #[derive(Debug, Clone)]
@@ -25,6 +29,18 @@ pub struct Entry {
 }
 
 impl Entry {
+    /// Returns a copy of a workload that runs it again, under a generated name.
+    pub fn rerun_of(old: WorkloadObject) -> Self {
+        let Metadata { name, namespace, labels, mut annotations, .. } = old.metadata.clone();
+        // kubectl would take the copy for the object of the same file.
+        annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
+        let prefix = NamePrefix::resembling(annotations.entry(ORIGINAL.into()).or_insert_with(|| name.to_string()));
+        let metadata = Metadata { labels, annotations, ..Metadata::named(name, namespace) };
+        let mut workload = WorkloadObject { metadata, status: None, ..old };
+        workload.spec.hold = false;
+        Self { workload, prefix: Some(prefix), warnings: vec![] }
+    }
+
     /// Gives it a new uid unless it has one, and the name that the server will try first for that uid. From then on,
     /// the server takes all its copies for the same submission.
     pub fn assign_uid(&mut self) {
@@ -69,6 +85,14 @@ impl NamePrefix {
         let prefix: String = text.chars().take(MAX_PREFIX).collect();
         WorkloadName::new(format!("{prefix}{}", "x".repeat(SUFFIX)))?;
         Ok(Self(prefix))
+    }
+
+    /// Returns a prefix that resembles any text.
+    pub fn resembling(text: &str) -> Self {
+        let letters =
+            text.chars().take(MAX_STEM).map(|c| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' });
+        let prefix = Self::new(&format!("{}-", letters.collect::<String>().trim_matches('-')));
+        prefix.unwrap_or_else(|_| Self("job-".into()))
     }
 
     /// Returns a name for a workload. `round` counts the names that were taken. A repeated

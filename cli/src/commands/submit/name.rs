@@ -8,8 +8,6 @@ use tidewater_client::{Entry, NamePrefix};
 
 /// The extensions of files that an interpreter runs.
 const SCRIPTS: [&str; 5] = ["py", "sh", "jar", "R", "jl"];
-/// The most characters that a generated name takes from its source.
-const MAX_STEM: usize = 40;
 
 /// A name, or with a dash at its end, the start of one.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,10 +26,7 @@ impl FromStr for NameArg {
 impl NameArg {
     /// Returns the start of a name that resembles any text.
     pub fn generated(text: &str) -> Self {
-        let letters =
-            text.chars().take(MAX_STEM).map(|c| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' });
-        let prefix = NamePrefix::new(&format!("{}-", letters.collect::<String>().trim_matches('-')));
-        Self::Prefix(prefix.or_else(|_| NamePrefix::new("job-")).expect("a constant prefix is valid"))
+        Self::Prefix(NamePrefix::resembling(text))
     }
 
     /// Names a workload after its script, or else its program.

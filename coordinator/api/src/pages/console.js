@@ -1,8 +1,5 @@
 // The console's actions. All text from the server is inserted as text.
 
-/** The annotation of a copy with the name of the first workload, as `tidewater rerun` sets it. */
-const ORIGINAL = "tidewater.dev/rerun-of";
-
 /**
  * Returns an element that the server always renders.
  * @template {Element} T
@@ -120,18 +117,8 @@ function fail(problem) {
  * @returns {Promise<void>}
  */
 async function rerun(path) {
-  const { apiVersion, kind, metadata, spec } = await (await send("GET", path)).json();
-  const annotations = { [ORIGINAL]: metadata.name, ...metadata.annotations };
-  // kubectl would take the copy for the object of the same file.
-  delete annotations["kubectl.kubernetes.io/last-applied-configuration"];
-  const stem = annotations[ORIGINAL].toLowerCase().replace(/[^a-z0-9]/g, "-").slice(0, 40).replace(/^-+|-+$/g, "");
-  const copy = {
-    apiVersion,
-    kind,
-    metadata: { generateName: `${stem || "job"}-`, labels: metadata.labels, annotations },
-    spec: { ...spec, hold: false },
-  };
-  const created = await (await send("POST", path.replace(/workloads\/[^/]+$/, "submissions"), JSON.stringify(copy))).json();
+  const copy = await (await send("GET", `${path}/copy`)).text();
+  const created = await (await send("POST", path.replace(/workloads\/[^/]+$/, "submissions"), copy)).json();
   await leave(`/workloads/${created.metadata.namespace}/${created.metadata.name}`);
 }
 

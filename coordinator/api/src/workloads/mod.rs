@@ -86,6 +86,13 @@ pub async fn look_up(api: &Api, key: WorkloadKey, consistency: Consistency) -> R
     Ok(api.load_workloads(found.await?.into_iter().collect()).await?.pop())
 }
 
+/// `GET …/namespaces/{ns}/workloads/{name}/copy`: the object to submit in order to run a workload again.
+pub async fn copy(api: Api, Path(path): Path<(String, String)>) -> Result<Json<manifest::Entry>, ApiError> {
+    let key = key(path)?;
+    let found = look_up(&api, key.clone(), Consistency::Linearizable).await?.ok_or_else(|| no_workload(&key))?;
+    Ok(Json(manifest::Entry::rerun_of(found.object())))
+}
+
 /// `POST …/namespaces/{ns}/submissions`: one job or several. It is safe to repeat for those with UIDs.
 pub async fn create(
     api: Api,

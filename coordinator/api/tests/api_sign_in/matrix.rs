@@ -115,7 +115,9 @@ fn expected(route: &Route) -> (&'static str, Object) {
         ("POST", "…/W" | "…/workloads" | "…/W/{name}/cancel" | "/dashboard") | ("DELETE", "…/W") => {
             ("submitter", Object::Workload)
         }
-        ("GET", "…/W/{name}/explain" | "…/W/{name}/forecast" | "…/W/{name}/gpus") => ("viewer", Object::Workload),
+        ("GET", "…/W/{name}/explain" | "…/W/{name}/forecast" | "…/W/{name}/gpus" | "…/W/{name}/copy") => {
+            ("viewer", Object::Workload)
+        }
         ("POST", "…/W/{name}/dashboard" | "…/submissions" | "…/namespaces/submissions") => {
             ("submitter", Object::Workload)
         }

@@ -93,7 +93,7 @@ impl fmt::Display for Period {
     }
 }
 
-/// What a budget counts.
+/// The quantity that a budget counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Record)]
 #[serde(rename_all = "camelCase")]
 pub enum Unit {
@@ -151,8 +151,14 @@ impl Budget {
         if !(1..=100).contains(&self.warns_at()) {
             return Some((".warnPercent", format!("it is {}: write 1 to 100", self.warns_at())));
         }
-        let is_name = |user: &String| (1..=MAX_USER_BYTES).contains(&user.len()) && !user.contains(char::is_control);
-        let advice = || format!("write a name of 1 to {MAX_USER_BYTES} bytes, or \"{EACH_USER}\" for each user");
+        let is_name = |user: &String| {
+            (1..=MAX_USER_BYTES).contains(&user.len()) && !user.contains(char::is_control) && user.trim() == user
+        };
+        let advice = || {
+            format!(
+                "write a name of 1 to {MAX_USER_BYTES} bytes without spaces around it, or \"{EACH_USER}\" for each user"
+            )
+        };
         (!self.user.iter().all(is_name)).then(|| (".user", advice()))
     }
 }

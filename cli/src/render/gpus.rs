@@ -56,16 +56,16 @@ pub fn history(history: &GpuHistory, out: &Out) -> String {
     let Some(first) = history.gpus.first() else {
         return format!("this coordinator has no readings of GPUs for attempt {}\n", history.attempt);
     };
-    let most_mib = history.gpus.iter().flat_map(|gpu| &gpu.memory_used_mib).flatten().copied().max().unwrap_or(0);
+    let most_mib = history.gpus.iter().filter_map(|gpu| gpu.peak_mib()).max().unwrap_or(0);
     let mut table = Table::new(&["NODE", "#GPU", "#MEAN", "ACTIVITY", "#PEAK", "MEMORY"]).wrapping(0);
     for gpu in &history.gpus {
         let activity: Vec<Option<u32>> = gpu.activity_percent.iter().map(|value| value.map(u32::from)).collect();
         table.row(vec![
             cell(&gpu.node),
             cell(gpu.device),
-            known(mean(&activity).map(percent)),
+            known(gpu.mean_percent().map(percent)),
             cell(chart(&activity, 100)),
-            known(gpu.memory_used_mib.iter().flatten().copied().max().map(gib)),
+            known(gpu.peak_mib().map(gib)),
             cell(chart(&gpu.memory_used_mib, most_mib)),
         ]);
     }

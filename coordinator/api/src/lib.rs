@@ -99,6 +99,12 @@ pub struct Settings {
 
 impl Default for Settings {
     fn default() -> Self {
+        Self::with(Samples::in_memory())
+    }
+}
+
+impl Settings {
+    fn with(samples: Samples) -> Self {
         Self {
             timeout: Duration::from_secs(5),
             heartbeat: Duration::from_secs(10),
@@ -109,7 +115,7 @@ impl Default for Settings {
             gate: None,
             installation: None,
             code: None,
-            samples: Samples::in_memory(),
+            samples,
             logs: None,
             log_backlog: None,
             max_ray_tails: 4096,
@@ -321,13 +327,12 @@ pub fn serve_beside_with(
             gate: listeners.gate,
             installation,
             code,
-            samples,
             logs: Some(logs),
             log_backlog: Some(log_backlog),
             issuer,
             allowed_hosts: listeners.allowed_hosts,
             default_requests: listeners.default_requests,
-            ..Settings::default()
+            ..Settings::with(samples)
         };
         let (api, limits) = (Api::new(handle, settings), ConnectionLimits::default());
         tokio::spawn(stopping.clone().run_until_cancelled_owned(operations::upkeep::log(api.clone())));

@@ -1,7 +1,8 @@
 //! Questions about the past, and logs from the store.
 
 use api::Settings;
-use coordinator::handle::Consistency;
+use coordinator::backup::Backup;
+use coordinator::handle::{Consistency, LogFailure};
 use engine::commands::Command;
 use history::logs::{LogSettings, LogStore, Part};
 use protocol::control::AttemptState;
@@ -46,8 +47,8 @@ async fn backup_has_the_usage_up_to_its_time() {
     core.place().await;
     core.set(|switches| switches.behind_ms = 0);
     let asked_at = now();
-    assert_eq!(api.stream("/backup").await.code, 200);
-    let restored = core.handle.read(Consistency::Stale, |view| view.state.clone().restored()).await.unwrap().unwrap();
+    let file = api.download("/backup").await;
+    let restored = Backup::read(&file).unwrap().state.restored().unwrap();
     assert!(restored.accounts.losses[0].since >= asked_at);
 }
 
@@ -62,7 +63,7 @@ async fn store_has_the_logs_that_an_agent_lacks() {
     api.post_yaml(&batch("train", 1, 8)).await;
     core.place().await;
     core.report("default/train", AttemptState::Succeeded).await;
-    core.set(|switches| switches.log = vec![Err("its agent is gone".into())]);
+    core.set(|switches| switches.log = vec![Err(LogFailure::Interrupted("its agent is gone".into()))]);
     assert!(api.get("/logs/default/train").await.body.contains("its agent is gone"));
 
     let train = key("default/train");
@@ -81,5 +82,33 @@ async fn store_has_the_logs_that_an_agent_lacks() {
         ("events=true", "pulled\n"),
     ] {
         assert_eq!(api.get(&format!("/logs/default/train?{query}")).await.body, expected, "{query}");
+    }
+}
+
+#[tokio::test]
+async fn collector_keeps_the_first_128_workers() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = LogStore::open(LogSettings::default(), folder.path()).unwrap();
+    let core = Core::start();
+    core.join(info("east", "eu", &["H100"]), vec![node("gpu-1", Some("H100"), 8)]).await;
+    let api = serve(&core, Settings::default()).await;
+    let ray = "{entrypoint: x, head: {cpu: 1, memory: 2Gi}, workers: [{name: w, count: 1, cpu: 1, memory: 1Gi}]}";
+    api.post_yaml(&format!(
+        "{{apiVersion: tidewater.dev/v1, kind: Workload, metadata: {{name: r}}, spec: {{ray: {ray}}}}}"
+    ))
+    .await;
+    core.place().await;
+    // The agent has a log for any number, as if it had replaced its worker again and again.
+    core.set(|switches| switches.log = vec![Ok(b"output\n".to_vec())]);
+    core.set(|switches| switches.agents = [("east".parse().unwrap(), String::new())].into());
+    core.report("default/r", AttemptState::Succeeded).await;
+    let id =
+        |view: &coordinator::handle::View<'_>| view.state.workloads[&key("default/r")].attempt_id(AttemptNumber(1));
+    let id = core.handle.read(Consistency::Stale, id).await.unwrap();
+    let (collecting, backlog) = history::logs::collect(core.handle.clone(), store.clone());
+    tokio::spawn(collecting);
+    assert_eq!(backlog.finish(&"east".parse().unwrap(), std::time::Duration::from_secs(60)).await, 0);
+    for (part, is_kept) in [(Part::Main, true), (Part::Worker(127), true), (Part::Worker(128), false)] {
+        assert_eq!(store.get(&key("default/r").namespace, id, part).await.unwrap().is_some(), is_kept, "{part}");
     }
 }

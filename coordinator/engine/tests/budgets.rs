@@ -45,7 +45,12 @@ fn submit(world: &mut OneCluster, name: &str, pool: &str) {
 }
 
 fn used(world: &OneCluster) -> Vec<(f64, BudgetState)> {
-    world.state.budgets(UnixMs(world.now_ms)).iter().map(|budget| (budget.used, budget.state)).collect()
+    world
+        .state
+        .budgets(UnixMs(world.now_ms))
+        .iter()
+        .map(|budget| (budget.used_milli as f64 / 1000.0, budget.state))
+        .collect()
 }
 
 #[test]

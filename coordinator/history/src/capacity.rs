@@ -24,13 +24,13 @@ const MAX_STEPS: u64 = 300;
 pub struct GpuStates {
     /// All of them.
     pub total_milli: u64,
-    /// Those that new work could get.
+    /// GPUs that new work could get.
     pub free_milli: u64,
-    /// Those that attempts hold.
+    /// GPUs that attempts hold.
     pub held_milli: u64,
-    /// Those with a fault.
+    /// GPUs with a fault.
     pub unhealthy_milli: u64,
-    /// Those that queued workloads are ready to use.
+    /// GPUs that queued workloads are ready to use.
     pub demand_milli: u64,
     pub(crate) measured_milli: u64,
     pub(crate) idle_milli: u64,

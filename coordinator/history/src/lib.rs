@@ -1,6 +1,6 @@
-//! What a coordinator keeps about the past (`docs/design/history.md`).
+//! A coordinator's records of the past (`docs/design/history.md`).
 //!
-//! Who held which GPUs is replicated: [`usage`] reads the engine's accounts. Measurements are not. Agents send them to
+//! Allocations are replicated: [`usage`] reads the engine's accounts. Measurements are not. Agents send them to
 //! every replica, and each keeps its own [`Samples`]. [`logs`] has the logs of ended attempts.
 
 mod capacity;

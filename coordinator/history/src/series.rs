@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use engine::accounting::Names;
 use protocol::budget::DAY_MS;
 use protocol::codec::{decode_record, encode_record};
 use protocol::ids::UnixMs;
@@ -58,19 +59,10 @@ impl<const K: usize, const V: usize> Sums<K, V> {
     }
 
     pub fn bucket(&self) -> Bucket {
-        let mut positions: BTreeMap<&str, u32> = BTreeMap::new();
-        let mut bucket = Bucket { covered_ms: self.covered_ms, ..Bucket::default() };
-        for (key, values) in &self.rows {
-            for name in key {
-                let position = *positions.entry(name).or_insert_with(|| {
-                    bucket.names.push(name.clone());
-                    bucket.names.len() as u32 - 1
-                });
-                bucket.keys.push(position);
-            }
-            bucket.values.extend(values);
-        }
-        bucket
+        let mut names = Names::default();
+        let keys = self.rows.keys().flatten().map(|name| names.position(name)).collect();
+        let values = self.rows.values().flatten().copied().collect();
+        Bucket { covered_ms: self.covered_ms, names: names.into_list(), keys, values }
     }
 }
 

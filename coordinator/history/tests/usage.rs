@@ -190,7 +190,7 @@ fn usage_equals_an_independent_sum_over_a_trace() {
 }
 
 #[test]
-fn live_attempt_is_split_at_midnight_and_has_no_made_up_figures() {
+fn live_attempt_is_split_at_midnight() {
     let mut world = World::new();
     world.now += 30 * DAY + 22 * HOUR;
     world.submit(0, 2);
@@ -262,4 +262,19 @@ fn pages_expire_after_13_months() {
     run(&mut world, 48..112);
     let report = world.usage(0, u64::MAX, &[]);
     assert_eq!((report.total.unwrap().gpu_hours, report.gaps[0].until), (96.0, UnixMs(first_end)));
+}
+
+#[test]
+fn report_with_too_many_rows_is_refused() {
+    let mut world = World::new();
+    let jobs = history::MAX_ROWS / 390 + 1;
+    for job in 0..jobs {
+        let key = protocol::ids::WorkloadKey { namespace: format!("user-{job}").parse().unwrap(), ..key(job) };
+        world.submit_as(key.clone(), job, 1);
+        world.bind(key, job, 0);
+    }
+    world.now += 390 * DAY;
+    assert_eq!(world.usage(START, world.now, &[User]).rows.len(), jobs);
+    let refused = world.try_usage(START, world.now, &[User, Day]);
+    assert!(matches!(refused, Err(history::HistoryError::TooManyRows)));
 }

@@ -10,7 +10,7 @@ use engine::reasons::Decision;
 use engine::state::Attempt;
 use engine::{Level, State};
 use history::Samples;
-use history::usage::{UsageQuery, report};
+use history::usage::{UsageQuery, reports};
 use protocol::api::history::{Dimension, UsageReport};
 use protocol::control::{AttemptReport, AttemptState, ClusterInfo, GroupPlacement, NodeShare, Price, Resized};
 use protocol::ids::*;
@@ -92,16 +92,20 @@ impl World {
 
     /// Submits a Ray job of 1 to 8 workers with these GPUs each.
     pub fn submit(&mut self, job: usize, gpus: u64) {
+        self.submit_as(key(job), job, gpus);
+    }
+
+    pub fn submit_as(&mut self, key: WorkloadKey, job: usize, gpus: u64) {
         let group = json!({"min": 1, "max": 8, "cpu": 1, "memory": "1Gi", "gpus": gpus});
         let spec = json!({"ray": {"entrypoint": "true", "head": {"cpu": 1, "memory": "2Gi"}, "workers": [group]}});
         let spec: WorkloadSpec = serde_json::from_value(spec).unwrap();
-        self.apply(Command::Submit { key: key(job), uid: uid(job), spec: spec.into() });
+        self.apply(Command::Submit { key, uid: uid(job), spec: spec.into() });
     }
 
     /// Places the head, and one worker.
     fn placement(&self, job: usize, cluster: usize) -> Vec<GroupPlacement> {
         let nodes = vec![NodeShare { node: format!("node-{}", self.state.applied).parse().unwrap(), members: 1 }];
-        let groups = self.state.workloads[&key(job)].spec.gang().into_iter().map(|need| {
+        let groups = self.state.workloads[&self.state.by_uid[&uid(job)]].spec.gang().into_iter().map(|need| {
             let sku = (need.each.gpu_milli > 0).then(|| Sku::from_driver(CLUSTERS[cluster].1));
             GroupPlacement { group: need.name, each: need.each, sku, nodes: nodes.clone() }
         });
@@ -110,16 +114,20 @@ impl World {
 
     /// Starts an attempt with one worker.
     pub fn start(&mut self, job: usize, cluster: usize) {
+        self.bind(key(job), job, cluster);
+        self.report(job, AttemptState::Running);
+    }
+
+    pub fn bind(&mut self, key: WorkloadKey, job: usize, cluster: usize) {
         self.apply(Command::Bind(Box::new(Binding {
-            key: key(job),
+            attempt: AttemptNumber(self.state.workloads[&key].attempts.len() as u32 + 1),
+            key,
             uid: uid(job),
-            attempt: AttemptNumber(self.state.workloads[&key(job)].attempts.len() as u32 + 1),
             term: self.state.term,
             cluster: CLUSTERS[cluster].0.parse().unwrap(),
             placement: self.placement(job, cluster),
             decision: Decision::default().into(),
         })));
-        self.report(job, AttemptState::Running);
     }
 
     /// Adds a worker.
@@ -175,8 +183,14 @@ impl World {
     }
 
     pub fn usage(&self, since: u64, until: u64, by: &[Dimension]) -> UsageReport {
+        self.try_usage(since, until, by).unwrap()
+    }
+
+    pub fn try_usage(&self, since: u64, until: u64, by: &[Dimension]) -> Result<UsageReport, history::HistoryError> {
         let (since, until) = (UnixMs(since), UnixMs(until));
-        let query = UsageQuery { since, until, by: by.into(), only: BTreeMap::new(), admits: None };
-        report(&query, (&self.state, UnixMs(self.now)), &self.store.archive_reader(), &self.samples).unwrap()
+        let query = UsageQuery { since, until, only: BTreeMap::new(), admits: None };
+        let state = (&self.state, UnixMs(self.now));
+        let [report] = reports(&query, [by], state, &self.store.archive_reader(), &self.samples)?;
+        Ok(report)
     }
 }

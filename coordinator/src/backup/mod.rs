@@ -164,6 +164,13 @@ impl BackupSource {
         })
     }
 
+    /// Declares that no command is missing up to the backup's own time. Otherwise a restore takes everything after the
+    /// last command for lost, which on a quiet fleet is hours of usage.
+    pub fn current(mut self) -> Self {
+        self.state.now = self.state.now.max(self.taken_at);
+        self
+    }
+
     /// Passes the file to `give` in pieces, until that returns false.
     ///
     /// # Errors

@@ -115,7 +115,7 @@ pub struct UsageRow {
     pub usage: Usage,
 }
 
-/// What attempts have used.
+/// The usage of some attempts.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Usage {
@@ -173,17 +173,17 @@ pub struct CapacityPoint {
     pub model: Option<String>,
     /// All GPUs.
     pub total: f64,
-    /// Those that new work could get.
+    /// GPUs that new work could get.
     pub free: Option<f64>,
-    /// Those that attempts held.
+    /// GPUs that attempts held.
     pub held: Option<f64>,
     /// The held ones that were measured to be idle.
     pub idle: Option<f64>,
-    /// Those with a fault.
+    /// GPUs with a fault.
     pub unhealthy: Option<f64>,
-    /// Those of clusters that did not report. They are only part of `total`.
+    /// GPUs of clusters that did not report. They are only part of `total`.
     pub unknown: f64,
-    /// Those that queued workloads were ready to use.
+    /// GPUs that queued workloads were ready to use.
     pub unmet_demand: f64,
 }
 
@@ -213,6 +213,19 @@ pub struct GpuSeries {
     pub activity_percent: Vec<Option<u8>>,
     /// The most used memory.
     pub memory_used_mib: Vec<Option<u32>>,
+}
+
+impl GpuSeries {
+    /// Returns the mean of the known activities.
+    pub fn mean_percent(&self) -> Option<u32> {
+        let known = self.activity_percent.iter().flatten();
+        known.clone().map(|percent| u32::from(*percent)).sum::<u32>().checked_div(known.count() as u32)
+    }
+
+    /// Returns the most memory that it has used.
+    pub fn peak_mib(&self) -> Option<u32> {
+        self.memory_used_mib.iter().flatten().copied().max()
+    }
 }
 
 /// A running workload in the answer to `GET /top`.
@@ -263,7 +276,7 @@ pub struct BudgetStatus {
     pub user: Option<String>,
     /// Its period.
     pub period: Period,
-    /// What it counts.
+    /// The quantity that it counts.
     pub unit: Unit,
     /// Its amount.
     pub limit: f64,

@@ -15,7 +15,6 @@ use crate::params::Params;
 use coordinator::backup::{BackupSource, SourceError};
 use coordinator::code::{CodeError, Location};
 use coordinator::handle::Consistency;
-use engine::commands::Command;
 
 /// The number of chunks that are prepared ahead of the client.
 const AHEAD: usize = 2;
@@ -24,20 +23,13 @@ const AHEAD: usize = 2;
 /// `consistency=stale` what this replica has applied. Clients verify it by its checksum, because a response
 /// that has begun can't report an error any more.
 pub async fn get(api: Api, Query(params): Query<Params>) -> Result<Response, ApiError> {
-    // A restore ends the accounts at the last command, which on a quiet fleet can be hours old.
-    if params.consistency()? == Consistency::Linearizable
-        && api
-            .read(Consistency::Linearizable, |view| view.state.accounts.is_kept && view.state.live().next().is_some())
-            .await?
-    {
-        let _ = tokio::time::timeout(api.settings().timeout / 4, api.handle().propose(Command::ReviewBudgets)).await;
-    }
     let archive_reader = api.handle().archive_reader().clone();
     let source = api.read(params.consistency()?, move |view| {
         (view.state.applied.0 > 0).then(|| BackupSource::of(view, &archive_reader))
     });
     let source = source.await?.ok_or_else(|| ApiError::Conflict("this replica has no data: ask another".into()))?;
     let source = source.map_err(|cause| ApiError::Unavailable(cause.to_string()))?;
+    let source = if params.consistency()? == Consistency::Linearizable { source.current() } else { source };
     let (pieces, file) = mpsc::channel::<io::Result<Vec<u8>>>(AHEAD);
     let code = api.settings().code.clone().filter(|code| !code.is_shared());
     let runtime = tokio::runtime::Handle::current();

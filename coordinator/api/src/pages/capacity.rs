@@ -85,11 +85,10 @@ fn charts(history: &CapacityHistory) -> Markup {
 }
 
 fn idle(holders: &[GpuHolder]) -> Markup {
-    let idle: Vec<&GpuHolder> =
-        holders.iter().filter(|holder| holder.idle_gpus > Some(0.0)).take(MAX_HOLDERS).collect();
+    let idle: Vec<&GpuHolder> = holders.iter().filter(|holder| holder.idle_gpus > Some(0.0)).collect();
     let unmeasured: f64 = holders.iter().map(|holder| (holder.gpus - holder.measured_gpus).max(0.0)).sum();
     let rows = html! {
-        @for holder in &idle {
+        @for holder in idle.iter().take(MAX_HOLDERS) {
             tr {
                 td.nowrap { a href=(model::path(&holder.workload)) { (holder.workload) } }
                 td { (holder.user) }
@@ -106,6 +105,7 @@ fn idle(holders: &[GpuHolder]) -> Markup {
         } @else {
             (forms::table("Idle GPUs", &["Workload", "User", "Pool", "Cluster", "#Idle GPUs", "#All idle for"], &rows))
         }
+        @if idle.len() > MAX_HOLDERS { p.note { "and " (idle.len() - MAX_HOLDERS) " more with fewer: see " code { "tidewater top" } } }
         @if unmeasured > 0.0 { p.note { (amount(unmeasured)) " held GPUs are not measured." } }
     }
 }

@@ -8,29 +8,20 @@ use crate::format;
 
 const MAX_ROWS: usize = 32;
 
-fn mean(gpu: &GpuSeries) -> u32 {
-    let known = gpu.activity_percent.iter().flatten();
-    known.clone().map(|percent| u32::from(*percent)).sum::<u32>().checked_div(known.count() as u32).unwrap_or(0)
-}
-
-fn peak_mib(gpu: &GpuSeries) -> Option<u32> {
-    gpu.memory_used_mib.iter().flatten().copied().max()
-}
-
 /// Renders the series of an attempt that has GPUs.
 pub fn section(history: &GpuHistory) -> Markup {
     let mut gpus: Vec<&GpuSeries> = history.gpus.iter().collect();
-    gpus.sort_by_cached_key(|gpu| mean(gpu));
-    let most_mib = gpus.iter().filter_map(|gpu| peak_mib(gpu)).max().unwrap_or(0);
+    gpus.sort_by_cached_key(|gpu| gpu.mean_percent());
+    let most_mib = gpus.iter().filter_map(|gpu| gpu.peak_mib()).max().unwrap_or(0);
     let steps = gpus.first().map_or(0, |gpu| gpu.activity_percent.len() as u64);
     let rows = html! {
         @for gpu in gpus.iter().take(MAX_ROWS) {
             tr {
                 td.nowrap { (gpu.node) }
                 td.num { (gpu.device) }
-                td.num { (mean(gpu)) "%" }
+                td.num { (gpu.mean_percent().unwrap_or(0)) "%" }
                 td.wide { (chart::spark("Activity", &Vec::from_iter(gpu.activity_percent.iter().map(|one| one.map(f64::from))), 100.0)) }
-                td.num.nowrap { (peak_mib(gpu).map_or("unknown".into(), |mib| format!("{:.1} GiB", f64::from(mib) / 1024.0))) }
+                td.num.nowrap { (gpu.peak_mib().map_or("unknown".into(), |mib| format!("{:.1} GiB", f64::from(mib) / 1024.0))) }
                 td.wide { (chart::spark("Memory", &Vec::from_iter(gpu.memory_used_mib.iter().map(|one| one.map(f64::from))), most_mib.into())) }
             }
         }

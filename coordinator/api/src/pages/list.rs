@@ -72,7 +72,7 @@ impl Search {
 
     fn run(&self, api: &Api, copy: &ViewCopy) -> Found {
         let state = &copy.state;
-        let is_below = |pool: &PoolName, own| state.pools.with_ancestors(own).any(|above| above == pool);
+        let is_below = |pool: &PoolName, own| state.accounts.lineage(&state.pools, own).any(|above| above == pool);
         let matches = self.filter.list(state, None).filter(|record| {
             let key = record.key();
             self.phase.is_none_or(|phase| record.phase() == phase)

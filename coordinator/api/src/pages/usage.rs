@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::extract::Query;
 use axum::response::Response;
+use engine::accounting::KEPT_MS;
 use maud::{Markup, html};
 use protocol::api::history::{Dimension, Usage, UsageReport};
 use protocol::budget::DAY_MS;
@@ -18,7 +19,6 @@ use crate::past::usage;
 use crate::{Api, format};
 
 const MAX_ROWS: usize = 200;
-const MAX_DAYS: u64 = 400;
 const GROUPINGS: [&str; 7] = ["user", "namespace", "model", "cluster", "pool,user", "pool,user,model", "month,pool"];
 
 pub async fn get(api: Api, Query(params): Query<Params>) -> Response {
@@ -38,8 +38,7 @@ pub async fn get(api: Api, Query(params): Query<Params>) -> Response {
 }
 
 async fn content(api: &Api, params: &Params) -> Result<Markup, ApiError> {
-    let (report, by_day) =
-        tokio::try_join!(usage::read(api, params.clone()), usage::read(api, params.with("by", "day")))?;
+    let [report, by_day] = usage::read(api, [usage::grouping(params)?, vec![Dimension::Day]], params.clone()).await?;
     Ok(html! {
         @for gap in &report.gaps { p.problem { "Usage is " (gap) "." } }
         @if report.rows.is_empty() {
@@ -53,7 +52,8 @@ async fn content(api: &Api, params: &Params) -> Result<Markup, ApiError> {
 
 fn days(report: &UsageReport) -> Markup {
     let last = (report.until.0 - 1) / DAY_MS;
-    let days = (report.since.0 / DAY_MS).max(last.saturating_sub(MAX_DAYS))..=last;
+    let days = (report.since.0 / DAY_MS).max(last.saturating_sub(KEPT_MS / DAY_MS))..=last;
+    let is_cut = *days.start() > report.since.0 / DAY_MS;
     let labels: Vec<String> = days.map(|day| format::timestamp(UnixMs(day * DAY_MS))[..10].to_owned()).collect();
     let by_day: BTreeMap<&String, &Usage> =
         report.rows.iter().map(|row| (&row.group[&Dimension::Day], &row.usage)).collect();
@@ -67,7 +67,10 @@ fn days(report: &UsageReport) -> Markup {
         series("idle", "column idle", |usage| usage.idle_gpu_hours),
         series("not measured", "column unmeasured", |usage| Some(usage.unmeasured_gpu_hours)),
     ];
-    chart::bars("GPU-hours by day", &labels, &all)
+    html! {
+        (chart::bars("GPU-hours by day", &labels, &all))
+        @if is_cut { p.note { "The chart shows the last " (labels.len()) " days of that time." } }
+    }
 }
 
 fn table(report: &UsageReport) -> Markup {

@@ -5,6 +5,7 @@ use axum::extract::Query;
 use coordinator::handle::View;
 use engine::State;
 use engine::access::Target;
+use engine::accounting::BudgetUse;
 use protocol::access::Role;
 use protocol::api::history::BudgetStatus;
 use protocol::ids::{PoolName, WorkloadKey};
@@ -27,9 +28,14 @@ pub(crate) fn may_see(state: &State, tenant: Option<&Session>, pool: &PoolName, 
 }
 
 pub(crate) fn visible(view: &View<'_>, tenant: Option<&Session>) -> Vec<BudgetStatus> {
-    let mut budgets = view.state.budgets(view.now);
-    budgets.retain(|budget| may_see(view.state, tenant, &budget.pool, budget.user.as_deref()));
-    budgets
+    let budgets = view.state.budgets(view.now).into_iter();
+    budgets.filter(|own| may_see(view.state, tenant, &own.pool, own.user.as_deref())).map(status).collect()
+}
+
+fn status(BudgetUse { pool, user, budget, used_milli, state, renews_at }: BudgetUse<'_>) -> BudgetStatus {
+    let [limit, used] = [budget.limit_milli(), used_milli].map(|milli| milli as f64 / 1000.0);
+    let user = user.map(Into::into);
+    BudgetStatus { pool, user, period: budget.period, unit: budget.unit(), limit, used, state, renews_at }
 }
 
 /// Returns the warnings about the budgets of a new workload.

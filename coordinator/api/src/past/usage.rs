@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use axum::extract::Query;
 use axum::response::Response;
 use coordinator::handle::View;
-use history::usage::{Admits, UsageQuery, report};
+use history::usage::{Admits, UsageQuery, reports};
 use protocol::api::history::{Dimension, UsageReport};
 use protocol::budget::DAY_MS;
 use protocol::ids::{Namespace, PoolName};
@@ -38,13 +38,21 @@ const COLUMNS: [&str; 13] = [
 /// `GET /usage?since=&until=&by=&pool=&namespace=&user=&cluster=&model=&format=`
 pub async fn get(api: Api, Query(params): Query<Params>) -> Result<Response, ApiError> {
     let format = Format::of(&params)?;
-    let report = read(&api, params).await?;
+    let [report] = read(&api, [grouping(&params)?], params).await?;
     api.compute(move || format.respond("usage", &report, rows)).await
 }
 
+/// Returns the dimensions that a request asks for.
+pub(crate) fn grouping(params: &Params) -> Result<Vec<Dimension>, ApiError> {
+    dimensions(params, "pool")
+}
+
 /// Returns the usage that the request's user may see. A pool includes those that are below it now, or were when they were deleted.
-pub(crate) async fn read(api: &Api, params: Params) -> Result<UsageReport, ApiError> {
-    let by = dimensions(&params, "pool")?;
+pub(crate) async fn read<const N: usize>(
+    api: &Api,
+    by: [Vec<Dimension>; N],
+    params: Params,
+) -> Result<[UsageReport; N], ApiError> {
     let pool: Option<PoolPath> = params.parsed("pool")?;
     params.parsed::<Namespace>("namespace")?;
     let named = [Dimension::Namespace, Dimension::User, Dimension::Cluster];
@@ -64,8 +72,9 @@ pub(crate) async fn read(api: &Api, params: Params) -> Result<UsageReport, ApiEr
         let admits = (pool.is_some() || tenant.is_some()).then_some::<Admits<'_>>(&admits);
         let now = view.now.max(view.state.now);
         let (since, until) = time::range(&params, 30 * DAY_MS, now)?;
-        let query = UsageQuery { since, until, by, only, admits };
-        Ok(report(&query, (view.state, now), reader.handle().archive_reader(), &reader.settings().samples)?)
+        let query = UsageQuery { since, until, only, admits };
+        let by = by.each_ref().map(Vec::as_slice);
+        Ok(reports(&query, by, (view.state, now), reader.handle().archive_reader(), &reader.settings().samples)?)
     };
     api.read_aside(consistency, answer).await?
 }

@@ -121,6 +121,16 @@ impl Served {
         self.ask("GET", path, &[], "").await
     }
 
+    /// Returns a streamed body that is not text.
+    pub async fn download(&self, path: &str) -> Vec<u8> {
+        let mut streamed = self.stream(path).await;
+        let mut body = vec![];
+        while let Some(bytes) = streamed.bytes().await {
+            body.extend(bytes);
+        }
+        body
+    }
+
     pub async fn post_yaml(&self, yaml: &str) -> Answer {
         self.ask("POST", WORKLOADS, &[YAML], yaml).await
     }
@@ -154,17 +164,17 @@ async fn head(reader: &mut BufReader<TcpStream>) -> (u16, Vec<(String, String)>)
 impl Streamed {
     /// Reads a chunk of the body. Returns false at its end.
     async fn chunk(&mut self) -> bool {
+        self.bytes().await.map(|bytes| self.text += std::str::from_utf8(&bytes).unwrap()).is_some()
+    }
+
+    async fn bytes(&mut self) -> Option<Vec<u8>> {
         let mut size = String::new();
-        if self.reader.read_line(&mut size).await.unwrap_or(0) == 0 {
-            return false;
-        }
+        self.reader.read_line(&mut size).await.ok().filter(|read| *read > 0)?;
         let size = usize::from_str_radix(size.trim(), 16).unwrap();
         let mut bytes = vec![0; size + 2];
-        if self.reader.read_exact(&mut bytes).await.is_err() || size == 0 {
-            return false;
-        }
-        self.text += std::str::from_utf8(&bytes[..size]).unwrap();
-        true
+        self.reader.read_exact(&mut bytes).await.ok().filter(|_| size > 0)?;
+        bytes.truncate(size);
+        Some(bytes)
     }
 
     /// Reads until the server closes the connection. Panics after 20 s.

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use protocol::api::history::{BudgetState, BudgetStatus, describe_budget};
+use protocol::api::history::{BudgetState, describe_budget};
 use protocol::budget::{Budget, EACH_USER, Period, Unit};
 use protocol::ids::{PoolName, UnixMs, WorkloadKey};
 use record::Record;
@@ -34,6 +34,23 @@ pub(super) struct Alert {
     limit_milli: u64,
     warn_percent: u8,
     renews_at: UnixMs,
+}
+
+/// A budget with its use in the current period. Amounts are in thousandths of its unit.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BudgetUse<'a> {
+    /// Its pool.
+    pub pool: PoolName,
+    /// Its user.
+    pub user: Option<SmolStr>,
+    /// Its definition.
+    pub budget: &'a Budget,
+    /// The amount that is used.
+    pub used_milli: u64,
+    /// The consequence.
+    pub state: BudgetState,
+    /// The start of the next period.
+    pub renews_at: UnixMs,
 }
 
 /// An alert, for people.
@@ -163,15 +180,13 @@ impl Accounts {
 
 impl State {
     /// Returns all budgets with their use in the current period.
-    pub fn budgets(&self, at: UnixMs) -> Vec<BudgetStatus> {
+    pub fn budgets(&self, at: UnixMs) -> Vec<BudgetUse<'_>> {
         let now = self.now.max(at);
-        let status = |(key, (budget, used)): (BudgetKey, (&Budget, u64))| BudgetStatus {
+        let status = |(key, (budget, used)): (BudgetKey, _)| BudgetUse {
             pool: key.pool,
-            user: key.user.map(Into::into),
-            period: key.period,
-            unit: key.unit,
-            limit: budget.limit_milli() as f64 / 1000.0,
-            used: used as f64 / 1000.0,
+            user: key.user,
+            budget,
+            used_milli: used,
             state: state_of(budget, used),
             renews_at: key.period.next(now),
         };
@@ -188,10 +203,11 @@ impl State {
         self.accounts.current_alerts(&self.pools, now) != *self.accounts.alerts
     }
 
-    /// Updates the alerts. Returns the workloads whose marks are outdated.
-    pub(crate) fn review_budgets(&mut self) -> Vec<WorkloadKey> {
+    /// Updates the alerts. Returns the workloads whose marks are outdated. `has_moved` is true if a pool has a new parent,
+    /// and so other budgets.
+    pub(crate) fn review_budgets(&mut self, has_moved: bool) -> Vec<WorkloadKey> {
         let alerts = self.accounts.current_alerts(&self.pools, self.now);
-        if alerts.is_empty() && self.accounts.alerts.is_empty() {
+        if alerts == *self.accounts.alerts && (!has_moved || alerts.is_empty()) {
             return vec![];
         }
         self.accounts.alerts = Arc::new(alerts);

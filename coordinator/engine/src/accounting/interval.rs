@@ -19,7 +19,7 @@ pub struct Holding {
     pub price_milli: Option<u64>,
 }
 
-/// What followed an interval.
+/// The way in which an interval ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Record)]
 pub enum End {
     /// Its attempt went on.
@@ -76,7 +76,7 @@ pub struct Interval {
     pub until: UnixMs,
     /// The wait in the queue, if it begins with the attempt's binding.
     pub waited_ms: Option<u64>,
-    /// What followed it.
+    /// How it ended.
     pub end: End,
 }
 

@@ -1,4 +1,4 @@
-//! What one user has spent in one pool in the current periods. A meter has the rate at which live attempts spend, so
+//! The spending of one user in one pool in the current periods. A meter has the rate at which live attempts spend, so
 //! reading it takes no look at them.
 
 use protocol::budget::{DAY_MS, Period, Unit};

@@ -8,6 +8,7 @@
 mod budgets;
 mod interval;
 mod meter;
+mod names;
 mod page;
 
 use std::collections::BTreeMap;
@@ -26,8 +27,9 @@ use crate::state::{Cluster, State, Workload};
 use budgets::{Alert, BudgetKey};
 use meter::Meter;
 
-pub use budgets::Notice;
+pub use budgets::{BudgetUse, Notice};
 pub use interval::{End, Holding, Interval, user_of};
+pub use names::Names;
 pub use page::{Page, PageEntry, Row, SealedPage};
 
 /// How long pages are kept, in ms: more than any 13 months.

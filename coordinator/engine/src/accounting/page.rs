@@ -1,11 +1,9 @@
 //! The stored form of closed intervals. A report reads millions of rows, so they have numbers instead of names.
 
-use std::collections::BTreeMap;
-
 use protocol::ids::UnixMs;
 use record::Record;
 
-use super::{End, Interval};
+use super::{End, Interval, Names};
 
 /// Intervals in the order in which they were closed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Record)]
@@ -43,7 +41,7 @@ pub struct Row {
     pub ms: u64,
     /// The wait before the attempt. Only its very first row has it.
     pub waited_ms: Option<u64>,
-    /// What followed.
+    /// How it ended.
     pub end: End,
     /// Identifies the attempt if it has further intervals, or 0. Only the last one knows how it ended.
     pub attempt: u64,
@@ -72,14 +70,8 @@ pub struct SealedPage {
 impl Page {
     /// Converts intervals, each with its end.
     pub(super) fn of<'a>(intervals: impl Iterator<Item = (&'a Interval, UnixMs)>) -> Self {
-        let mut positions: BTreeMap<&str, u32> = BTreeMap::new();
-        let mut names = vec![];
-        let mut position = |name: &'a str| {
-            *positions.entry(name).or_insert_with(|| {
-                names.push(name.to_owned());
-                names.len() as u32 - 1
-            })
-        };
+        let mut names = Names::default();
+        let mut position = |name| names.position(name);
         let mut rows = vec![];
         for (interval, until) in intervals {
             let is_whole = interval.began_at == interval.since && interval.end != End::Continues;
@@ -106,6 +98,6 @@ impl Page {
             }
             rows.extend(holdings.is_empty().then_some(row));
         }
-        Self { names, rows }
+        Self { names: names.into_list(), rows }
     }
 }

@@ -13,7 +13,7 @@ impl CommandContext<'_> {
         self.state.pools.check_delete(name, live)?;
         self.state.accounts.delete_pool(name, &self.state.pools, self.now);
         self.state.pools.remove(name, self.index);
-        self.review_budgets();
+        self.review_budgets(false);
         self.remove_metadata(POOL_KIND, name.as_str());
         self.pool_changed(name);
         Ok(Outcome::Done)

@@ -131,7 +131,7 @@ impl CommandContext<'_> {
             Command::LabelCluster { cluster, metadata, expect } => self.label_cluster(cluster, metadata, *expect),
             Command::LiftQuarantine { cluster, node } => self.lift_quarantine(cluster, node),
             Command::ReviewBudgets => {
-                self.review_budgets();
+                self.review_budgets(false);
                 Ok(Outcome::Done)
             }
             Command::SetRetention { period } => {

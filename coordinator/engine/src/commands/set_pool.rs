@@ -22,14 +22,14 @@ impl CommandContext<'_> {
         let is_moved = self.state.pools.spec(name).is_some_and(|current| current.parent != spec.parent);
         let old_tree = is_moved.then(|| self.state.pools.clone());
         self.state.pools.set(name, spec.clone(), self.now, self.index);
-        if let Some(old_tree) = old_tree {
-            self.state.accounts.move_pool(&old_tree, &self.state.pools, self.now);
+        if let Some(old_tree) = &old_tree {
+            self.state.accounts.move_pool(old_tree, &self.state.pools, self.now);
         }
         for key in self.state.with_stale_position(name) {
             // Any change inserts the workload again, at its new position in the queue.
             self.change(&key, |_, _| {});
         }
-        self.review_budgets();
+        self.review_budgets(old_tree.is_some());
         self.store_metadata(POOL_KIND, name.as_str(), before.map(|(is_same, _)| is_same));
         self.pool_changed(name);
         Ok(Outcome::Set { version: self.index })

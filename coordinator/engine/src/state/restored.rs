@@ -25,9 +25,9 @@ const SKIPPED_ATTEMPTS: u32 = 1_000;
 /// The last restore, and what agents have reported since.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
 pub struct Restored {
-    /// The time of the last command that the backup has.
+    /// The time up to which the backup is complete.
     pub as_of: UnixMs,
-    /// The log index of that command.
+    /// The log index of its last command.
     pub index: LogIndex,
     /// Clusters whose agents have joined since.
     pub heard: BTreeSet<ClusterName>,

@@ -20,6 +20,7 @@ type Key = [u32; 5];
 
 pub(super) struct Groups<'a> {
     query: &'a UsageQuery<'a>,
+    pub by: &'a [Dimension],
     numbers: HashMap<String, u32>,
     names: Vec<String>,
     is_grouped: [bool; 5],
@@ -34,15 +35,16 @@ pub(super) struct Groups<'a> {
 }
 
 impl<'a> Groups<'a> {
-    pub fn new(query: &'a UsageQuery<'a>) -> Self {
+    pub fn new(query: &'a UsageQuery<'a>, by: &'a [Dimension]) -> Self {
         let periods = [(Dimension::Day, Period::Day), (Dimension::Month, Period::Month)];
         let mut groups = Self {
             query,
+            by,
             numbers: HashMap::new(),
             names: vec![],
-            is_grouped: NAMED.map(|dimension| query.by.contains(&dimension)),
+            is_grouped: NAMED.map(|dimension| by.contains(&dimension)),
             only: [None; 5],
-            period: periods.into_iter().find(|(dimension, _)| query.by.contains(dimension)).map(|(_, period)| period),
+            period: periods.into_iter().find(|(dimension, _)| by.contains(dimension)).map(|(_, period)| period),
             periods: FxHashMap::default(),
             admitted: FxHashMap::default(),
             totals: FxHashMap::default(),
@@ -108,14 +110,14 @@ impl<'a> Groups<'a> {
                 Some(index) => self.names[key[index] as usize].clone(),
                 None => UnixMs(start).date().to_string()[..if dimension == Dimension::Day { 10 } else { 7 }].to_owned(),
             };
-            let names: Vec<String> = self.query.by.iter().map(|dimension| name(*dimension)).collect();
+            let names: Vec<String> = self.by.iter().map(|dimension| name(*dimension)).collect();
             totals.limit_activity();
             sum.add(&totals);
             rows.push((names, totals.usage()));
         }
         rows.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
         let row = |(names, usage): (Vec<String>, Usage)| UsageRow {
-            group: self.query.by.iter().copied().zip(names).collect(),
+            group: self.by.iter().copied().zip(names).collect(),
             usage,
         };
         (rows.into_iter().map(row).collect(), sum.usage())

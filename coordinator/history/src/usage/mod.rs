@@ -25,8 +25,6 @@ pub struct UsageQuery<'a> {
     pub since: UnixMs,
     /// The end, which is not included.
     pub until: UnixMs,
-    /// The dimensions of the rows.
-    pub by: Vec<Dimension>,
     /// Only usage with these names counts.
     pub only: BTreeMap<Dimension, String>,
     /// Tells whether the usage of a namespace in a pool counts. Without it, all does.
@@ -36,16 +34,36 @@ pub struct UsageQuery<'a> {
 /// A test of a namespace and a pool.
 pub type Admits<'a> = &'a dyn Fn(&str, &str) -> bool;
 
-/// Returns a report. It blocks.
+/// Returns a report for each list of dimensions, from one pass over the data. It blocks.
 ///
 /// # Errors
 /// The answer is too large, or a file has failed.
-pub fn report(
+pub fn reports<const N: usize>(
     query: &UsageQuery<'_>,
+    by: [&[Dimension]; N],
     (state, now): (&State, UnixMs),
     archive: &ArchiveReader,
     samples: &Samples,
-) -> Result<UsageReport, HistoryError> {
+) -> Result<[UsageReport; N], HistoryError> {
+    let mut all = by.map(|by| Groups::new(query, by));
+    let (since, until, gaps) = gather(query, &mut all, (state, now), archive, samples)?;
+    let is_all_gap = gaps.iter().any(|gap| gap.since <= since && gap.until >= until);
+    Ok(all.map(|groups| {
+        let by = groups.by.to_vec();
+        let (rows, total) = groups.finish();
+        let is_unknown = rows.is_empty() && is_all_gap;
+        UsageReport { since, until, by, rows, total: (!is_unknown).then_some(total), gaps: gaps.clone() }
+    }))
+}
+
+/// Adds all usage to the groups. Returns the time that they cover, and its gaps.
+fn gather(
+    query: &UsageQuery<'_>,
+    all: &mut [Groups<'_>],
+    (state, now): (&State, UnixMs),
+    archive: &ArchiveReader,
+    samples: &Samples,
+) -> Result<(UnixMs, UnixMs, Vec<Gap>), HistoryError> {
     let now = now.max(state.now);
     let until = query.until.min(now);
     let since = query.since.min(until);
@@ -53,18 +71,16 @@ pub fn report(
     let known_since = since.max(if state.accounts.is_kept { state.accounts.since } else { now });
     // An attempt that was bound in this very millisecond has started too.
     let range = (known_since.0, if until == now { u64::MAX } else { until.0 });
-    let mut groups = Groups::new(query);
     // The newest rows come first, because only the last interval of an attempt tells how it ended.
     let mut ends = HashMap::new();
-    add_page(&mut groups, &state.accounts.unsealed(now), range, &mut ends)?;
+    let mut add = |page: Page| all.iter_mut().try_for_each(|groups| add_page(groups, &page, range, &mut ends));
+    add(state.accounts.unsealed(now))?;
     for entry in state.accounts.pages.iter().rev().filter(|page| page.since.0 < range.1 && page.until.0 >= range.0) {
         let bytes = archive.read(&[entry.number])?.pop().flatten().ok_or(HistoryError::MissingPage(entry.number))?;
-        add_page(&mut groups, &decode_record(&bytes)?, range, &mut ends)?;
+        add(decode_record(&bytes)?)?;
     }
-    add_activity(&mut groups, samples, (range.0, range.1.min((now.0 + 1).next_multiple_of(DAY_MS))), now)?;
-    let (rows, total) = groups.finish();
-    let is_unknown = rows.is_empty() && gaps.iter().any(|gap| gap.since <= since && gap.until >= until);
-    Ok(UsageReport { since, until, by: query.by.clone(), rows, total: (!is_unknown).then_some(total), gaps })
+    add_activity(all, samples, (range.0, range.1.min((now.0 + 1).next_multiple_of(DAY_MS))), now)?;
+    Ok((since, until, gaps))
 }
 
 fn add_page(
@@ -104,7 +120,7 @@ fn add_page(
 
 /// Adds the coarsest buckets that fit into the range. One that reaches beyond it counts in proportion.
 fn add_activity(
-    groups: &mut Groups<'_>,
+    all: &mut [Groups<'_>],
     samples: &Samples,
     (since, until): (u64, u64),
     now: UnixMs,
@@ -120,10 +136,12 @@ fn add_activity(
         let end = until.min(start + resolution);
         let weight = (end - at) as f64 / resolution as f64;
         reader.visit(resolution, start, |bucket| {
-            let names = groups.intern(&bucket.names);
-            for (key, [active, idle]) in bucket.rows::<5, 2>() {
-                if let Some(totals) = groups.key(&names, *key).and_then(|key| groups.existing(key, at)) {
-                    totals.add_activity(*active as f64 * weight, *idle as f64 * weight);
+            for groups in &mut *all {
+                let names = groups.intern(&bucket.names);
+                for (key, [active, idle]) in bucket.rows::<5, 2>() {
+                    if let Some(totals) = groups.key(&names, *key).and_then(|key| groups.existing(key, at)) {
+                        totals.add_activity(*active as f64 * weight, *idle as f64 * weight);
+                    }
                 }
             }
         })?;

@@ -229,7 +229,7 @@ pub enum Request {
         /// The log.
         question: LogQuery,
         /// The receiver of the log. Reading ends when it is dropped.
-        chunks: mpsc::Sender<Result<Vec<u8>, String>>,
+        chunks: mpsc::Sender<Result<Vec<u8>, LogFailure>>,
     },
     /// Open a tunnel into an attempt.
     Page {
@@ -270,6 +270,23 @@ pub struct PageConnection {
 pub trait Bytes: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Bytes for T {}
+
+/// The reason why an agent has not provided a log.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum LogFailure {
+    /// It has no log of the attempt.
+    #[error("its cluster has no log of this attempt (yet, or any more)")]
+    NoLog,
+    /// It has none of that worker.
+    #[error("its cluster has no log of this worker (yet, or any more)")]
+    NoWorkerLog,
+    /// It has no connection to this replica.
+    #[error("cluster {0} is not connected to this coordinator, so its logs can't be read now")]
+    NotConnected(ClusterName),
+    /// The log could not be opened, or broke off. It may exist.
+    #[error("the log was interrupted: {0}")]
+    Interrupted(String),
+}
 
 /// A request for the log of an attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -377,7 +394,7 @@ impl Handle {
     }
 
     /// Returns the log of an attempt in chunks.
-    pub fn logs(&self, question: LogQuery) -> mpsc::Receiver<Result<Vec<u8>, String>> {
+    pub fn logs(&self, question: LogQuery) -> mpsc::Receiver<Result<Vec<u8>, LogFailure>> {
         let (chunks, receiver) = mpsc::channel(16);
         // If the core has ended, the sender is dropped, which ends the stream.
         let _ = self.requests.send(Request::Logs { question, chunks });

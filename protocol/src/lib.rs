@@ -21,6 +21,7 @@ pub mod incident;
 pub mod kinds;
 pub mod kubernetes;
 pub mod lifecycle;
+pub mod log_excerpt;
 pub mod log_lines;
 pub mod nesting;
 pub mod node;

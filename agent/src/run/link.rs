@@ -57,6 +57,8 @@ pub struct Link {
 
 /// How often, and at which interval, a followed log is looked for before it exists.
 const LOG_TRIES: u32 = 100;
+/// The code with which a stream is reset if its log may exist, but can't be read.
+const LOG_FAILED: u32 = 1;
 const LOG_WAIT: Duration = Duration::from_millis(100);
 
 /// Opens a socket that can reach all of these addresses. A host name may later resolve to IPv4 or
@@ -230,7 +232,12 @@ async fn serve_log(runtime: AnyRuntime, connection: Connection, request: LogRequ
         Ok(stream) => stream,
         Err(error) => {
             tracing::debug!(attempt = %request.attempt, %error, "no log");
-            let _ = send.reset(VarInt::from_u32(if error.is_missing_worker() { NO_WORKER_LOG } else { NO_LOG }));
+            let code = match error {
+                _ if error.is_missing_worker() => NO_WORKER_LOG,
+                _ if error.is_missing() => NO_LOG,
+                _ => LOG_FAILED,
+            };
+            let _ = send.reset(VarInt::from_u32(code));
             return;
         }
     };
@@ -249,7 +256,7 @@ async fn serve_log(runtime: AnyRuntime, connection: Connection, request: LogRequ
             }
             Some(Err(error)) => {
                 tracing::warn!(attempt = %request.attempt, %error, "a log was interrupted");
-                let _ = send.reset(1u32.into());
+                let _ = send.reset(VarInt::from_u32(LOG_FAILED));
                 return;
             }
         }

@@ -43,6 +43,14 @@ pub enum AnyLogError {
 }
 
 impl AnyLogError {
+    /// Returns true if there is no such log. After other errors there may be one.
+    pub fn is_missing(&self) -> bool {
+        matches!(
+            self,
+            AnyLogError::Process(process::LogError::Unknown) | AnyLogError::Kubernetes(kubernetes::LogError::Unknown)
+        )
+    }
+
     /// Returns true if the attempt has a log, but not of the requested worker.
     pub fn is_missing_worker(&self) -> bool {
         matches!(

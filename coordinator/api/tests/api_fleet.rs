@@ -100,7 +100,7 @@ async fn logs_stream_and_report_errors() {
     let message = api.get("/logs/default/a?worker=1").await.failure(404, "NotFound");
     assert!(message.contains("attempt 1 of workload default/a has only worker 0"), "{message}");
     api.get("/logs/default/a?worker=first").await.failure(400, "BadRequest");
-    core.set(|s| s.log = vec![Err("the agent is gone".into())]);
+    core.set(|s| s.log = vec![Err(coordinator::handle::LogFailure::Interrupted("the agent is gone".into()))]);
     let message = api.get("/logs/default/a").await.failure(503, "ServiceUnavailable");
     assert!(message.contains("the agent is gone"), "{message}");
     api.post_yaml(&batch("b", 1, 0)).await;

@@ -229,13 +229,7 @@ impl Core {
                 self.spawner.spawn(async move {
                     match link {
                         Some(link) => read_log(link, request, chunks).await,
-                        None => {
-                            let reason = format!(
-                                "cluster {} is not connected to this coordinator, so its logs can't be read now",
-                                question.cluster
-                            );
-                            let _ = chunks.send(Err(reason)).await;
-                        }
+                        None => drop(chunks.send(Err(crate::handle::LogFailure::NotConnected(question.cluster))).await),
                     }
                 });
                 Ok(())

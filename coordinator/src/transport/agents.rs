@@ -11,6 +11,7 @@ use tokio::io::BufReader;
 use tokio::sync::mpsc;
 
 use super::{Certificates, Inbox, TransportEvent, tokens};
+use crate::handle::LogFailure;
 use crate::identity::workload_tokens::Issuer;
 use crate::replica::Input;
 use crate::sessions::SessionId;
@@ -110,31 +111,27 @@ async fn write(mut stream: SendStream, mut waiting: mpsc::Receiver<CoordinatorMe
     write_queued(&mut stream, &mut waiting).await.map_err(|e| e.to_string())
 }
 
-fn log_error(error: ReadError) -> String {
+fn log_error(error: ReadError) -> LogFailure {
     match error {
-        ReadError::Reset(code) if code == VarInt::from_u32(NO_LOG) => {
-            "its cluster has no log of this attempt (yet, or any more)".into()
-        }
-        ReadError::Reset(code) if code == VarInt::from_u32(NO_WORKER_LOG) => {
-            "its cluster has no log of this worker (yet, or any more)".into()
-        }
-        error => format!("the log was interrupted: {error}"),
+        ReadError::Reset(code) if code == VarInt::from_u32(NO_LOG) => LogFailure::NoLog,
+        ReadError::Reset(code) if code == VarInt::from_u32(NO_WORKER_LOG) => LogFailure::NoWorkerLog,
+        error => LogFailure::Interrupted(error.to_string()),
     }
 }
 
 /// Reads the log of an attempt from its agent into `chunks`, until the log ends or the receiver is
 /// dropped.
-pub async fn read_log(link: AgentLink, request: LogRequest, chunks: mpsc::Sender<Result<Vec<u8>, String>>) {
+pub async fn read_log(link: AgentLink, request: LogRequest, chunks: mpsc::Sender<Result<Vec<u8>, LogFailure>>) {
     let read = async {
-        let (mut send, mut receive) = link.open(&Opening::Log(request)).await?;
-        send.finish().map_err(|e| e.to_string())?;
+        let (mut send, mut receive) = link.open(&Opening::Log(request)).await.map_err(LogFailure::Interrupted)?;
+        send.finish().map_err(|error| LogFailure::Interrupted(error.to_string()))?;
         const CHUNK: usize = 64 * 1024;
         while let Some(chunk) = receive.read_chunk(CHUNK, true).await.map_err(log_error)? {
             if chunks.send(Ok(chunk.bytes.to_vec())).await.is_err() {
                 break;
             }
         }
-        Ok::<(), String>(())
+        Ok(())
     };
     if let Err(error) = read.await {
         let _ = chunks.send(Err(error)).await;

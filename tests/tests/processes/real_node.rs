@@ -121,6 +121,7 @@ pub fn frameworks(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
         }
     }
     cli(&["logs", "--worker", "1", "ray"])?.with_code(0)?.prints("Ray runtime started")?;
+    cli(&["logs", "--worker", "0", "spark"])?.with_code(0)?.prints("CoarseGrainedExecutorBackend")?;
     federation.stop()?;
     for plane in planes {
         plane.end()?;

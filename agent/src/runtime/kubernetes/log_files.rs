@@ -42,14 +42,17 @@ impl LogFiles {
         Some(self.folder.as_ref()?.join(format!("{attempt}.pods")))
     }
 
-    /// Opens the log of a worker, or the part of it that is copied so far.
+    /// Opens the log of a worker if it is copied to its end.
     pub(super) async fn open_worker(&self, attempt: AttemptId, worker: u32) -> Option<KubernetesLog> {
-        let path = self.worker_path(attempt, worker)?;
-        let opened = match File::open(&path).await {
-            Err(_) => File::open(unfinished(&path)).await,
-            opened => opened,
-        };
-        opened.ok().map(stream)
+        File::open(self.worker_path(attempt, worker)?).await.ok().map(stream)
+    }
+
+    /// Opens as much of it as is copied so far.
+    pub(super) async fn open_unfinished_worker(&self, attempt: AttemptId, worker: u32) -> Option<KubernetesLog> {
+        match File::open(unfinished(&self.worker_path(attempt, worker)?)).await {
+            Ok(file) => Some(stream(file)),
+            Err(_) => self.open_worker(attempt, worker).await,
+        }
     }
 
     /// Opens the log of an attempt, or the part of it that is copied so far.

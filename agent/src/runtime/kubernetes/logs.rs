@@ -1,6 +1,7 @@
 //! Reads the logs of an attempt's pods from the API server, for as long as the pods exist.
 //! `log_files` has copies of the logs of ended attempts.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,7 +9,7 @@ use futures_util::io::{AsyncBufRead, AsyncBufReadExt};
 use k8s_openapi::api::core::v1::Pod;
 use kube::Api;
 use kube::api::LogParams;
-use protocol::control::GroupPlacement;
+use protocol::control::{GroupPlacement, LaunchOrder};
 use protocol::ids::{AttemptId, GroupName};
 use protocol::log_lines::{LineFilter, LinePrefix, TimeRule};
 use protocol::workload::is_fixed;
@@ -199,15 +200,35 @@ pub(super) fn select(all: Vec<Pod>, source: LogSource<'_>) -> Result<Vec<MemberP
         LogSource::Program => program_pods(all),
         LogSource::Members { placement, worker: None } => members_by_name(all, placement),
         LogSource::Members { placement, worker: Some(number) } => {
-            let is_worker =
-                |member: &MemberPod| placement.iter().any(|own| is_of(&member.pod, own) && !is_fixed(&own.group));
-            let mut workers = members_by_name(all, placement).into_iter().filter(is_worker);
+            let mut workers = workers_by_name(all, placement);
             vec![workers.nth(number as usize).ok_or(LogError::NoWorker(number))?]
         }
         LogSource::Worker { group, index, number } => {
-            vec![worker_pod(all, group, index).ok_or(LogError::NoWorker(number))?]
+            vec![group_pods(all, group).remove(&index).ok_or(LogError::NoWorker(number))?]
         }
     })
+}
+
+/// Returns the pods of all workers by their numbers, unless they are a Job's.
+pub(super) fn workers(mut all: Vec<Pod>, order: &LaunchOrder) -> BTreeMap<u32, MemberPod> {
+    if order.spec.defined_kind().is_some() {
+        return (0..).zip(workers_by_name(all, &order.placement)).collect();
+    }
+    let mut workers = BTreeMap::new();
+    let mut first = 0;
+    for own in order.placement.iter().filter(|own| !is_fixed(&own.group)) {
+        let pods = all.extract_if(.., |pod| is_of(pod, own)).collect();
+        let is_own = |index: &u32| members::worker(order, first + index).is_some_and(|(group, _)| *group == own.group);
+        let members = group_pods(pods, &own.group).into_iter().filter(|(index, _)| is_own(index));
+        workers.extend(members.map(|(index, member)| (first + index, member)));
+        first += own.members();
+    }
+    workers
+}
+
+fn workers_by_name(all: Vec<Pod>, placement: &[GroupPlacement]) -> impl Iterator<Item = MemberPod> {
+    let is_worker = |member: &MemberPod| placement.iter().any(|own| is_of(&member.pod, own) && !is_fixed(&own.group));
+    members_by_name(all, placement).into_iter().filter(is_worker)
 }
 
 /// Returns the pods that print the program's output: Ray's submitter, which prints the log of the
@@ -253,8 +274,8 @@ pub(super) fn label(pod: &Pod, name: &str) -> Option<String> {
     pod.metadata.labels.as_ref()?.get(name).cloned()
 }
 
-/// Returns the pod of a group's member.
-fn worker_pod(pods: Vec<Pod>, group: &GroupName, index: u32) -> Option<MemberPod> {
+/// Returns the pods of a group's members by their indices.
+fn group_pods(pods: Vec<Pod>, group: &GroupName) -> BTreeMap<u32, MemberPod> {
     let mut members: Vec<(u32, Pod)> = pods
         .into_iter()
         .filter(|pod| label(pod, GROUP).as_deref() == Some(group.as_str()))
@@ -266,17 +287,18 @@ fn worker_pod(pods: Vec<Pod>, group: &GroupName, index: u32) -> Option<MemberPod
         (*index, pod.metadata.creation_timestamp.as_ref().map(|at| at.0), pod.metadata.name.clone())
     });
     let is_numbered = members.iter().any(|(index, _)| *index != u32::MAX);
-    let position = match is_numbered {
-        true => members.iter().position(|(own, _)| *own == index)?,
-        false => index as usize,
+    // The oldest pod with an index is inserted last, and so wins.
+    let members = members.into_iter().enumerate().rev().filter(|(_, (own, _))| !is_numbered || *own != u32::MAX);
+    let member = |(position, (own, pod))| {
+        let index = if is_numbered { own } else { position as u32 };
+        (index, MemberPod { name: format!("{group}-{index}"), pod })
     };
-    let name = format!("{group}-{index}");
-    (position < members.len()).then(|| MemberPod { name, pod: members.swap_remove(position).1 })
+    members.map(member).collect()
 }
 
 /// Returns a member's index in its group, if its pod tells: Spark's number, which counts from 1,
 /// the index in the name of a member with its own Job, or the completion index of an Indexed Job.
-fn index_of(pod: &Pod) -> Option<u32> {
+pub(super) fn index_of(pod: &Pod) -> Option<u32> {
     let number = |text: String| text.parse::<u32>().ok();
     if let Some(executor) = label(pod, "spark-exec-id").and_then(number) {
         return executor.checked_sub(1);
@@ -390,7 +412,9 @@ mod tests {
     }
 
     fn found(pods: &[Pod], group: &str, index: u32) -> Option<String> {
-        worker_pod(pods.to_vec(), &GroupName::new(group).unwrap(), index).and_then(|member| member.pod.metadata.name)
+        group_pods(pods.to_vec(), &GroupName::new(group).unwrap())
+            .remove(&index)
+            .and_then(|member| member.pod.metadata.name)
     }
 
     #[test]

@@ -167,11 +167,16 @@ impl KubernetesRuntime {
     /// from 0 through all groups without Ray's head and Spark's driver. With `follow` the log goes
     /// on until the pods have ended. Once they are gone, only the copies in `log_files` are left.
     pub async fn logs(&self, attempt: AttemptId, worker: Option<u32>, follow: bool) -> Result<KubernetesLog, LogError> {
-        match (self.logs_of_pods(attempt, worker, follow).await, worker) {
-            (Err(missing @ (LogError::Unknown | LogError::NoWorker(_))), Some(number)) => {
-                self.shared.log_files.open_worker(attempt, number).await.ok_or(missing)
+        let Some(number) = worker else { return self.logs_of_pods(attempt, None, follow).await };
+        let files = &self.shared.log_files;
+        if let Some(copy) = files.open_worker(attempt, number).await {
+            return Ok(copy);
+        }
+        match self.logs_of_pods(attempt, worker, follow).await {
+            Err(missing @ (LogError::Unknown | LogError::NoWorker(_))) => {
+                files.open_unfinished_worker(attempt, number).await.ok_or(missing)
             }
-            (opened, _) => opened,
+            opened => opened,
         }
     }
 

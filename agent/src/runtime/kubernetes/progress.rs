@@ -126,7 +126,8 @@ pub(super) fn running_guards(manifests: &Manifests, objects: &AttemptObjects) ->
 /// Returns the group of a Spark application's executors if the driver runs and has not created all
 /// of them.
 pub(super) fn missing_executors<'a>(manifests: &'a Manifests, objects: &AttemptObjects) -> Option<&'a str> {
-    let count = |group: &str| objects.pods.values().filter(move |pod| group_of(pod) == Some(group)).count();
+    let count =
+        |group: &str| objects.pods.values().filter(|pod| group_of(pod) == Some(group) && !has_ended(pod)).count();
     let is_incomplete = |(group, members): &(&'a GroupName, &u32)| {
         group.as_str() != "driver" && count(group.as_str()) < **members as usize
     };

@@ -148,7 +148,9 @@ fn select_log(workload: &Workload, requested: &LogRequest) -> LogSource {
         None => attempts.last(),
         Some(number) => attempts.iter().find(|a| a.number == number),
     };
-    let beyond = |attempt: &&Attempt| requested.worker.is_some_and(|worker| worker >= workers(attempt));
+    // An executor that replaces another gets the next number.
+    let is_bounded = workload.spec.framework() != Ok(Framework::Spark);
+    let beyond = |attempt: &&Attempt| is_bounded && requested.worker.is_some_and(|worker| worker >= workers(attempt));
     if let Some(attempt) = chosen.filter(beyond) {
         let (key, number) = (&workload.key, attempt.number);
         return LogSource::NoLog(match workers(attempt) {
@@ -170,7 +172,7 @@ fn select_log(workload: &Workload, requested: &LogRequest) -> LogSource {
                 timestamps: requested.window.needs_times(),
             };
             let has_run = attempt.running_at.or(attempt.ended_at).is_some();
-            let has_ranks = workload.spec.framework() == Ok(Framework::Batch) && workload.spec.defined_kind().is_none();
+            let has_ranks = !protocol::log_excerpt::has_worker_logs(&workload.spec);
             let rank = requested.worker.filter(|_| has_run && has_ranks && requested.container.is_none());
             let lines = rank.map(|rank| MemberLines::new(attempt.full_placement(), completions, rank));
             let is_batch = workload.spec.framework() == Ok(Framework::Batch);
@@ -222,7 +224,7 @@ async fn open_at_agent(api: &Api, query: LogQuery) -> Result<Body, ApiError> {
     Ok(body(api.clone(), first, chunks))
 }
 
-type Chunk = Result<Vec<u8>, String>;
+type Chunk = Result<Vec<u8>, coordinator::handle::LogFailure>;
 
 /// Returns the chunks as a response body. An error aborts the transfer, so that clients don't
 /// mistake a part for the whole log.

@@ -1,7 +1,7 @@
 //! `GET /api/jobs/{id}/logs`, and what it shares with the tail. A job's log has those of all its attempts.
 
 use axum::Json;
-use coordinator::handle::LogQuery;
+use coordinator::handle::{LogFailure, LogQuery};
 use engine::state::{Attempt, Workload};
 use protocol::ids::AttemptNumber;
 use serde_json::{Value, json};
@@ -13,10 +13,13 @@ use crate::errors::ApiError;
 
 /// The most bytes of a log that is sent as one string. The tail has no limit.
 const MAX_BYTES: usize = 8 << 20;
-/// The reason for a log that neither continues nor ends.
-pub(super) const SILENT: &str = "its cluster does not respond";
 
-pub(super) type Chunks = mpsc::Receiver<Result<Vec<u8>, String>>;
+/// Returns the reason for a log that neither continues nor ends.
+pub(super) fn silence() -> LogFailure {
+    LogFailure::Interrupted("its cluster does not respond".into())
+}
+
+pub(super) type Chunks = mpsc::Receiver<Result<Vec<u8>, LogFailure>>;
 
 /// Returns the query for the log of an attempt's driver.
 pub(super) fn query(workload: &Workload, attempt: &Attempt, follow: bool) -> LogQuery {
@@ -79,7 +82,7 @@ impl LogText {
         }
     }
 
-    pub fn lost(&mut self, number: AttemptNumber, why: &str) -> String {
+    pub fn lost(&mut self, number: AttemptNumber, why: &LogFailure) -> String {
         self.note(&format!("the log of attempt {number} may be incomplete: {why}"))
     }
 }
@@ -139,8 +142,8 @@ pub(super) async fn get(api: Api, address: Address) -> Result<Json<Value>, ApiEr
     Ok(Json(json!({"logs": log.into_text()})))
 }
 
-async fn next(api: &Api, chunks: &mut Chunks) -> Option<Result<Vec<u8>, String>> {
-    tokio::time::timeout(api.settings().timeout, chunks.recv()).await.unwrap_or_else(|_| Some(Err(SILENT.into())))
+async fn next(api: &Api, chunks: &mut Chunks) -> Option<Result<Vec<u8>, LogFailure>> {
+    tokio::time::timeout(api.settings().timeout, chunks.recv()).await.unwrap_or_else(|_| Some(Err(silence())))
 }
 
 #[cfg(test)]

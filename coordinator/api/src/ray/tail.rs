@@ -16,7 +16,7 @@ use protocol::ids::{AttemptNumber, Uid, WorkloadKey};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::logs::{Chunks, LogText, SILENT, query};
+use super::logs::{Chunks, LogText, query, silence};
 use super::{Address, jobs};
 use crate::Api;
 use crate::errors::ApiError;
@@ -191,7 +191,7 @@ impl Tail {
             Ok(received) => received,
             // A job may be silent for hours, but the log of a cluster that is lost would be so for ever.
             Err(_) if open.source.query.follow && self.is_live(&open.source).await? => Some(Ok(vec![])),
-            Err(_) => Some(Err(SILENT.to_owned())),
+            Err(_) => Some(Err(silence())),
         };
         let Some(reading) = &mut self.reading else { return Ok(String::new()) };
         let failure = match received {

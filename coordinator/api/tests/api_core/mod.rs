@@ -10,8 +10,8 @@ use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use coordinator::handle::{
-    Change, ChangeSender, Consistency, Handle, NodeSource, PageConnection, PageError, ProposeError, ReadError,
-    ReplicaStatus, Request, View,
+    Change, ChangeSender, Consistency, Handle, LogFailure, NodeSource, PageConnection, PageError, ProposeError,
+    ReadError, ReplicaStatus, Request, View,
 };
 use coordinator::raft::{SimDisk, Store};
 use coordinator::replica::store_archived;
@@ -31,7 +31,7 @@ use rustix::time::{ClockId, clock_gettime};
 use tokio::io::AsyncWriteExt;
 
 /// The content of a log.
-pub type LogChunks = Vec<Result<Vec<u8>, String>>;
+pub type LogChunks = Vec<Result<Vec<u8>, LogFailure>>;
 
 /// Injected faults, and state that is not replicated.
 #[derive(Default)]
@@ -58,6 +58,8 @@ pub struct Switches {
     pub reads: Vec<Duration>,
     /// The content of all logs.
     pub log: LogChunks,
+    /// The connected agents, each with its release.
+    pub agents: BTreeMap<ClusterName, String>,
     /// Whether the logs of single workers are gone, as they are with their pods.
     pub pods_are_gone: bool,
     /// The first data of a dashboard, before it echoes its input; `None` if the agent rejects
@@ -241,7 +243,7 @@ async fn serve(
             Request::Logs { question, chunks } => {
                 let is_gone = switches.pods_are_gone && question.worker.is_some();
                 let log = match question.container {
-                    _ if is_gone => vec![Err("its pod is gone".into())],
+                    _ if is_gone => vec![Err(LogFailure::NoWorkerLog)],
                     Some(container) => vec![Ok(format!("log of {container}").into_bytes())],
                     None => switches.log.clone(),
                 };
@@ -302,7 +304,6 @@ fn status(state: &State, switches: &Switches) -> ReplicaStatus {
 
 /// The memory of a planner that has not planned yet.
 static NOTHING: LazyLock<plan::PlannerMemory> = LazyLock::new(plan::PlannerMemory::default);
-static AGENTS: BTreeMap<ClusterName, String> = BTreeMap::new();
 
 fn view<'a>(
     state: &'a State,
@@ -312,7 +313,7 @@ fn view<'a>(
     now: UnixMs,
 ) -> View<'a> {
     let fleet = switches.fleet.as_deref().map(|f| f as &dyn NodeSource);
-    View { state, capacity: &switches.capacity, plan, memory: &NOTHING, fleet, status, agents: &AGENTS, now }
+    View { state, capacity: &switches.capacity, plan, memory: &NOTHING, fleet, status, agents: &switches.agents, now }
 }
 
 pub fn key(text: &str) -> WorkloadKey {

@@ -63,7 +63,8 @@ impl Tail {
 impl Site {
     /// Sets the log of all attempts. It ends with an error unless it is complete.
     fn set_log(&self, chunks: &[&[u8]], is_complete: bool) {
-        let error = (!is_complete).then(|| Err("the link is lost".to_owned()));
+        let error =
+            (!is_complete).then(|| Err(coordinator::handle::LogFailure::Interrupted("the link is lost".into())));
         self.core.set(|switches| switches.log = chunks.iter().map(|chunk| Ok(chunk.to_vec())).chain(error).collect());
     }
 
@@ -142,7 +143,10 @@ async fn unreadable_log_is_noted() {
     site.report("job", AttemptState::Succeeded).await;
     let mut tail = Tail::open(&site, "job").await.unwrap();
     assert_eq!(tail.end().await, End::Normally);
-    assert_eq!(tail.text, "part\n[tidewater] the log of attempt 1 may be incomplete: the link is lost\n");
+    assert_eq!(
+        tail.text,
+        "part\n[tidewater] the log of attempt 1 may be incomplete: the log was interrupted: the link is lost\n"
+    );
     assert_eq!(site.log("job").await, tail.text);
 }
 

@@ -172,7 +172,7 @@ impl Collector {
         while self.copies.len() < AT_ONCE
             && let Some(entry) = self.queue.first_entry().filter(|entry| entry.key().0 <= Instant::now())
         {
-            let pending = entry.remove();
+            let mut pending = entry.remove();
             self.copying.insert(pending.attempt, pending.cluster.clone());
             let (handle, store) = (self.handle.clone(), self.store.clone());
             self.copies.spawn(async move {

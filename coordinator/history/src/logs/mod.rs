@@ -4,7 +4,6 @@
 //! freeing GPUs, and clusters need no credentials for it.
 
 mod collector;
-mod excerpt;
 mod pending;
 mod store;
 

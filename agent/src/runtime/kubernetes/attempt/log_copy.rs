@@ -4,23 +4,20 @@
 //! includes what a program writes in its grace period. Copying never keeps an attempt from ending:
 //! what can't be read in time is lost, and the file says so.
 
-use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use protocol::control::LaunchOrder;
-use protocol::workload::Framework;
+use protocol::log_excerpt::{Excerpt, MAX_WORKERS, has_worker_logs};
 use tokio::fs::{self, File};
 use tokio::io::AsyncWriteExt;
 use tokio::task::JoinHandle;
 
 use super::super::job_logs::JobWorkers;
 use super::super::log_files::unfinished;
-use super::super::logs::{KubernetesLog, LogError, LogSource, ReadMode, list_pods, select};
+use super::super::logs::{KubernetesLog, LogError, LogSource, ReadMode, list_pods, workers};
 use super::super::pod_events::remember_pods;
 use super::context::AttemptContext;
-use crate::runtime::members;
 
 /// How long the end waits for the logs of pods that have ended.
 const COPY_TIME: Duration = Duration::from_secs(10);
@@ -29,13 +26,11 @@ const SUBMITTER_TIME: Duration = Duration::from_secs(60);
 /// How long the end waits until the logs of running pods are open.
 const OPEN_TIME: Duration = Duration::from_secs(2);
 /// The longest copy, in bytes: what a kubelet keeps of six containers by default.
-const MAX_BYTES: u64 = 64 << 20;
+const MAX_BYTES: usize = 64 << 20;
 /// The same for a single worker: what a kubelet keeps of one container.
-const MAX_WORKER_BYTES: u64 = 10 << 20;
+const MAX_WORKER_BYTES: usize = 10 << 20;
 /// The part of each copy that is reserved for the end of the log, which has the cause of a failure.
 const END_BYTES: usize = 1 << 20;
-/// The most workers whose own logs are copied.
-const MAX_WORKERS: u32 = 128;
 
 /// Starts to copy the log of an attempt. Returns once its pods may be deleted. `ended_by_itself` is
 /// false if the attempt was stopped.
@@ -54,23 +49,14 @@ pub(super) async fn copy_logs(context: &AttemptContext, namespace: Option<&str>,
 async fn copy_workers(context: &AttemptContext, namespace: Option<&str>) {
     let (shared, attempt) = (&context.shared, context.attempt);
     let order = shared.records.get(attempt).and_then(|record| record.current_order());
-    let is_separate =
-        |order: &LaunchOrder| order.spec.defined_kind().is_some() || order.spec.framework() != Ok(Framework::Batch);
-    let Some(order) = order.filter(|order| is_separate(order) && shared.log_files.path(attempt).is_some()) else {
+    let Some(order) = order.filter(|order| has_worker_logs(&order.spec) && shared.log_files.path(attempt).is_some())
+    else {
         return;
     };
     let Ok(pods) = list_pods(&shared.api, namespace, attempt).await else { return };
     let mut opening = vec![];
-    for number in (0..MAX_WORKERS).take(pods.len()) {
-        let source = match members::worker(&order, number) {
-            _ if order.spec.defined_kind().is_some() => {
-                LogSource::Members { placement: &order.placement, worker: Some(number) }
-            }
-            Some((group, index)) => LogSource::Worker { group, index, number },
-            None => break,
-        };
-        let opened = select(pods.clone(), source)
-            .and_then(|pod| KubernetesLog::of_pods(&shared.api, ReadMode::UntilEnded, None, pod));
+    for (number, pod) in workers(pods, &order).into_iter().take_while(|(number, _)| *number < MAX_WORKERS) {
+        let opened = KubernetesLog::of_pods(&shared.api, ReadMode::UntilEnded, None, vec![pod]);
         if let Some((mut log, path)) = opened.ok().zip(shared.log_files.worker_path(attempt, number)) {
             opening.push(log.all_open());
             drop(spawn_copy(context, log, path, MAX_WORKER_BYTES));
@@ -116,7 +102,7 @@ async fn copy_program(context: &AttemptContext, namespace: Option<&str>, ended_b
     }
 }
 
-fn spawn_copy(context: &AttemptContext, log: KubernetesLog, path: PathBuf, max_bytes: u64) -> JoinHandle<Option<()>> {
+fn spawn_copy(context: &AttemptContext, log: KubernetesLog, path: PathBuf, max_bytes: usize) -> JoinHandle<Option<()>> {
     let attempt = context.attempt;
     tokio::spawn(context.shared.end.clone().run_until_cancelled_owned(async move {
         if let Err(error) = copy(log.with_times(), &path, max_bytes).await {
@@ -125,30 +111,19 @@ fn spawn_copy(context: &AttemptContext, log: KubernetesLog, path: PathBuf, max_b
     }))
 }
 
-async fn copy(mut log: KubernetesLog, path: &Path, max_bytes: u64) -> io::Result<()> {
+async fn copy(mut log: KubernetesLog, path: &Path, max_bytes: usize) -> io::Result<()> {
     if let Some(folder) = path.parent() {
         fs::create_dir_all(folder).await?;
     }
     let part = unfinished(path);
     let mut file = File::create(&part).await?;
-    let mut written = 0;
-    let mut end = VecDeque::<u8>::new();
+    let mut excerpt = Excerpt::new(max_bytes - END_BYTES, END_BYTES);
     while let Some(chunk) = log.next().await {
         // The logs of other pods may continue after an error.
         let bytes = chunk.unwrap_or_else(|error| format!("[the rest of a log could not be read: {error}]\n").into());
-        written += bytes.len() as u64;
-        let beyond = (written + END_BYTES as u64).saturating_sub(max_bytes).min(bytes.len() as u64);
-        let (first, last) = bytes.split_at(bytes.len() - beyond as usize);
-        file.write_all(first).await?;
-        end.extend(last);
-        end.drain(..end.len().saturating_sub(END_BYTES));
+        file.write_all(excerpt.push(&bytes)).await?;
     }
-    if written > max_bytes {
-        let note = format!("\n[the log is longer than {} MiB: a part is not kept]\n", max_bytes >> 20);
-        file.write_all(note.as_bytes()).await?;
-        end.drain(..end.iter().position(|byte| *byte == b'\n').map_or(0, |at| at + 1));
-    }
-    file.write_all(end.make_contiguous()).await?;
+    file.write_all(&excerpt.finish()).await?;
     file.flush().await?;
     fs::rename(&part, path).await
 }
@@ -167,10 +142,10 @@ mod tests {
             let (chunks, log) = KubernetesLog::channel();
             chunks.try_send(Ok(text.clone().into())).unwrap();
             drop(chunks);
-            copy(log, &path, max_bytes as u64).await.unwrap();
+            copy(log, &path, max_bytes).await.unwrap();
             let kept = std::fs::read_to_string(&path).unwrap();
             assert!(kept.starts_with("first\n") && kept.ends_with("line\nlast\n") && kept.len() < max_bytes + 99);
-            assert_eq!((kept == text, kept.contains("is not kept]\nline\n")), (is_whole, !is_whole));
+            assert_eq!((kept == text, kept.contains("that are not kept")), (is_whole, !is_whole));
         }
     }
 }

@@ -46,7 +46,7 @@ pub(super) use native::{
 pub(super) use nodes::{PREFERRED, REQUIRED, narrowed, node_term, without_nodes};
 pub(super) use resized_cluster::{pods_named_for_deletion, resized_cluster};
 pub(super) use revised::{revised, with_counts_of};
-pub(super) use spark::DRIVER_CONTAINER;
+pub(super) use spark::{DRIVER_CONTAINER, deletes_executors};
 pub(super) use tokens::{KEY as TOKEN_KEY, RAY_TOKEN, token_secret};
 
 impl Manifests {

@@ -17,6 +17,7 @@ use kube::Api;
 use kube::api::{DeleteParams, ListParams, Preconditions};
 use protocol::control::{GroupPlacement, LaunchOrder};
 use protocol::ids::GroupName;
+use protocol::log_excerpt::MAX_WORKERS;
 use protocol::placement::all_members;
 use tokio::time::{Instant, sleep};
 
@@ -24,7 +25,8 @@ use super::super::api_client::{ErrorKind, RequestError};
 use super::super::assignment::{Occupant, Tie, assign};
 use super::super::gang::Gang;
 use super::super::labels::attempt_selector;
-use super::super::manifests::Manifests;
+use super::super::logs::index_of;
+use super::super::manifests::{Manifests, deletes_executors};
 use super::super::observed::{AttemptObjects, trimmed};
 use super::super::ownership::retain_own_pods;
 use super::super::pods::{group_of, has_ended, has_gate, is_ending, is_terminating, name_of, node_of};
@@ -158,7 +160,20 @@ impl Gate<'_> {
             None => self.placement().iter().for_each(|placement| self.admit(placement, &objects)),
         }
         self.releases.send(context.api(), &self.pods()).await?;
+        self.delete_late_executors(&objects).await?;
         Ok(pause)
+    }
+
+    /// Deletes the ended executors whose logs are not kept. A long application may replace thousands.
+    async fn delete_late_executors(&self, objects: &AttemptObjects) -> Result<(), RequestError> {
+        if !deletes_executors(&self.order.spec) {
+            return Ok(());
+        }
+        let is_useless = |pod: &&Pod| has_ended(pod) && !is_terminating(pod) && index_of(pod) >= Some(MAX_WORKERS);
+        for pod in objects.pods.values().filter(is_useless) {
+            delete_pod(self.context, &self.pods(), name_of(pod), &DeleteParams::default()).await?;
+        }
+        Ok(())
     }
 
     /// Returns true while a pod of an operator's job may still run although it is replaced. Which of the new pods takes

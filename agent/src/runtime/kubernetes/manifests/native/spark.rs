@@ -11,7 +11,7 @@ use super::super::error::ManifestError;
 use super::super::fields::{list, map, merge, remove};
 use super::super::guard::DefaultCommand;
 use super::super::layout::{FrameworkObjects, Layout};
-use super::super::spark::{DRIVER_CONTAINER, EXECUTOR_CONTAINER, SPARK_COMMAND, authenticate};
+use super::super::spark::{DRIVER_CONTAINER, EXECUTOR_CONTAINER, SPARK_COMMAND, add_defaults};
 use super::naming::DRIVER_POD_PROPERTY;
 
 /// Returns the service account of an application's driver, if the object names one.
@@ -32,7 +32,7 @@ pub(super) fn objects(layout: &Layout<'_>, mut object: Value) -> Result<Framewor
     let (driver, executors) = (layout.placement("driver")?, layout.placement("executors")?);
     object["metadata"] = layout.native_metadata(&object, &application, layout.labels());
     let spec = &mut object["spec"];
-    authenticate(&mut spec["sparkConf"]);
+    add_defaults(&layout.order.spec, &mut spec["sparkConf"]);
     let written = [&spec["driver"]["podName"], &spec["sparkConf"][DRIVER_POD_PROPERTY]];
     let pod = match written.into_iter().filter_map(Value::as_str).find(|name| !name.is_empty()) {
         Some(name) if order.spec.run_policy().is_some() => name.to_owned(),

@@ -11,7 +11,7 @@ use super::super::error::ManifestError;
 use super::super::fields::{list, map, remove};
 use super::super::layout::{FrameworkObjects, Layout};
 use super::super::spark::{
-    DRIVER_CONTAINER, EXECUTOR_CONTAINER, authenticate, executor_properties, properties_file, with_properties,
+    DRIVER_CONTAINER, EXECUTOR_CONTAINER, add_defaults, executor_properties, properties_file, with_properties,
 };
 use super::naming::DRIVER_POD_PROPERTY;
 use super::spark::{adapt_part, driver_account, limit_dynamic_allocation};
@@ -25,7 +25,7 @@ pub(super) fn objects(layout: &Layout<'_>, mut object: Value) -> Result<Framewor
     let executors = layout.placement("executors")?;
     let spec = &mut object["spec"];
     let image = spec["image"].as_str().unwrap_or_default().to_owned();
-    authenticate(&mut spec["sparkConf"]);
+    add_defaults(&layout.order.spec, &mut spec["sparkConf"]);
     limit_dynamic_allocation(layout, spec, executors);
 
     let pod_spec = ["driver", "template", "spec"]

@@ -13,9 +13,6 @@ use crate::runtime::task;
 
 /// The driver's container, as Spark names it. Its exit code is the application's.
 pub(in crate::runtime::kubernetes) const DRIVER_CONTAINER: &str = "spark-kubernetes-driver";
-/// The property with which a driver and its executors authenticate each other. Spark generates a secret
-/// for each application in Kubernetes.
-pub(in crate::runtime::kubernetes) const AUTHENTICATE: &str = "spark.authenticate";
 /// The longest name of an application. Spark appends to it, such as `-driver-svc`.
 pub(in super::super) const MAX_APPLICATION_NAME: usize = 40;
 /// The container of an executor, as Spark names it.

@@ -16,8 +16,9 @@ use super::super::super::labels::{ATTEMPT, GROUP};
 use super::super::error::ManifestError;
 use super::super::fields::{Access, Volume, field_variable, literal, variable};
 use super::super::layout::Layout;
-use super::application::{AUTHENTICATE, Application, EXECUTOR_CONTAINER, Language, SparkResources};
+use super::application::{Application, EXECUTOR_CONTAINER, Language, SparkResources};
 use super::conf;
+use super::defaults::defaults;
 
 /// The folder with the properties and the executors' template in the driver's pod.
 const FOLDER: &str = "/etc/tidewater/spark";
@@ -185,7 +186,9 @@ fn properties(application: &Application<'_>, service: &str) -> BTreeMap<String, 
         own.push(("spark.jars", jars.join(",")));
     }
     let mut all = spec.conf.clone();
-    all.entry(AUTHENTICATE.to_owned()).or_insert_with(|| "true".to_owned());
+    for (name, value) in defaults(&layout.order.spec) {
+        all.entry(name.to_owned()).or_insert_with(|| value.to_owned());
+    }
     all.entry("spark.app.name".to_owned()).or_insert_with(|| layout.order.key.name.to_string());
     all.extend(own.into_iter().map(|(key, value)| (key.to_owned(), value)));
     all

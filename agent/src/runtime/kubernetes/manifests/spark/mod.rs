@@ -7,6 +7,7 @@
 
 mod application;
 mod conf;
+mod defaults;
 mod driver;
 mod operator;
 
@@ -18,8 +19,9 @@ use application::Application;
 
 pub(in crate::runtime::kubernetes) use application::DRIVER_CONTAINER;
 pub(super) use application::{EXECUTOR_CONTAINER, MAX_APPLICATION_NAME, SPARK_COMMAND};
+pub(super) use defaults::add_defaults;
+pub(in crate::runtime::kubernetes) use defaults::deletes_executors;
 pub(super) use driver::{executor_properties, properties_file, with_properties};
-pub(super) use operator::authenticate;
 
 /// Lays out the workload's application.
 pub(super) fn objects(layout: &Layout<'_>) -> Result<FrameworkObjects, ManifestError> {

@@ -4,7 +4,8 @@ use protocol::control::GroupPlacement;
 use serde_json::{Value, json};
 
 use super::super::super::kinds::{Kind, Manifest};
-use super::application::{AUTHENTICATE, Application, Language, SparkResources};
+use super::application::{Application, Language, SparkResources};
+use super::defaults::add_defaults;
 
 /// The operator only checks that it is at least 3.0.0, which introduced pod templates. The image
 /// determines the actual version.
@@ -38,7 +39,7 @@ pub(super) fn application(application: &Application<'_>, driver: Value, executor
             "executor": executor_spec,
         },
     });
-    authenticate(&mut object["spec"]["sparkConf"]);
+    add_defaults(&layout.order.spec, &mut object["spec"]["sparkConf"]);
     if let Some(class) = &spec.class {
         object["spec"]["mainClass"] = json!(class);
     }
@@ -47,13 +48,6 @@ pub(super) fn application(application: &Application<'_>, driver: Value, executor
     }
     layout.set_pull_policy(&mut object["spec"]);
     Manifest { kind: Kind::SparkApplication, name: name.clone(), object }
-}
-
-/// Lets the driver and its executors authenticate each other, unless the submitter chose otherwise.
-pub(in crate::runtime::kubernetes::manifests) fn authenticate(properties: &mut Value) {
-    if properties[AUTHENTICATE].is_null() {
-        properties[AUTHENTICATE] = json!("true");
-    }
 }
 
 fn pod_spec(application: &Application<'_>, placement: &GroupPlacement, template: Value) -> Value {

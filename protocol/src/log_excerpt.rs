@@ -1,0 +1,82 @@
+//! The parts of logs that are kept. A long log keeps its beginning, which has a job's configuration, and its end, which
+//! has the cause of a failure.
+
+use std::collections::VecDeque;
+
+use crate::workload::{Framework, WorkloadSpec};
+
+/// The most workers of an attempt whose own logs are kept.
+pub const MAX_WORKERS: u32 = 128;
+
+/// Returns true if the output of a workload's workers is not part of its main log.
+pub fn has_worker_logs(spec: &WorkloadSpec) -> bool {
+    spec.defined_kind().is_some() || spec.framework() != Ok(Framework::Batch)
+}
+
+/// Shortens a log that arrives in parts. Only its end is held in memory.
+#[derive(Debug)]
+pub struct Excerpt {
+    /// The bytes that may still be added to the beginning.
+    head_room: usize,
+    /// True if the beginning ends within a line.
+    is_mid_line: bool,
+    max_tail: usize,
+    tail: VecDeque<u8>,
+    /// The line ends in the gap, if there is one.
+    omitted_lines: Option<usize>,
+}
+
+impl Excerpt {
+    /// Keeps this many bytes of the beginning and of the end.
+    pub fn new(max_head: usize, max_tail: usize) -> Self {
+        Self { head_room: max_head, is_mid_line: false, max_tail, tail: VecDeque::new(), omitted_lines: None }
+    }
+
+    /// Takes the next part of the log. Returns those of its bytes that belong to the beginning.
+    pub fn push<'a>(&mut self, chunk: &'a [u8]) -> &'a [u8] {
+        let (head, rest) = chunk.split_at(chunk.len().min(self.head_room));
+        self.head_room -= head.len();
+        self.is_mid_line = head.last().map_or(self.is_mid_line, |byte| *byte != b'\n');
+        self.tail.extend(rest);
+        let excess = self.tail.len().saturating_sub(self.max_tail);
+        if excess > 0 {
+            *self.omitted_lines.get_or_insert(0) += self.tail.drain(..excess).filter(|byte| *byte == b'\n').count();
+        }
+        head
+    }
+
+    /// Returns the rest of the text. After a gap it says how much is missing, and goes on with a whole line.
+    pub fn finish(mut self) -> Vec<u8> {
+        let Some(lines) = self.omitted_lines else { return self.tail.into() };
+        let mut first_half = self.tail.iter().take(self.tail.len() / 2);
+        let start = first_half.position(|byte| *byte == b'\n').map_or(0, |end| end + 1);
+        let omitted = (lines + usize::from(start > 0)).max(1);
+        let line_end = if self.is_mid_line { "\n" } else { "" };
+        let mut rest = format!("{line_end}[lines of this log that are not kept: {omitted}]\n").into_bytes();
+        rest.extend(self.tail.drain(start..));
+        rest
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn excerpt(text: &str, max_bytes: usize) -> String {
+        let mut excerpt = Excerpt::new(max_bytes / 4, max_bytes - max_bytes / 4);
+        let mut kept: Vec<u8> = text.as_bytes().chunks(7).flat_map(|chunk| excerpt.push(chunk)).copied().collect();
+        kept.extend(excerpt.finish());
+        String::from_utf8_lossy(&kept).into_owned()
+    }
+
+    #[test]
+    fn long_log_keeps_its_beginning_and_end() {
+        let log: String = (10..100).map(|number| format!("line {number}\n")).collect();
+        assert_eq!(excerpt(&log, log.len()), log);
+        assert_eq!(
+            excerpt(&log, 35),
+            "line 10\n[lines of this log that are not kept: 86]\nline 97\nline 98\nline 99\n"
+        );
+        assert_eq!(excerpt(&"x".repeat(99), 8), "xx\n[lines of this log that are not kept: 1]\nxxxxxx");
+    }
+}

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use engine::state::{TimelineEvent, Workload};
 use protocol::pool::{Amounts, Resource, WithinPool};
 use protocol::resources::Resources;
 use protocol::workload::{GroupNeed, Preemptible};
@@ -154,7 +155,8 @@ impl<'q, 'a> Search<'q, 'a> {
         let settings = spec(snapshot.state, pool);
         if pool == job.pool() {
             return settings.preemption_within == WithinPool::ByPriority
-                && workload.spec.priority < job.workload.spec.priority;
+                && workload.spec.priority < job.workload.spec.priority
+                && !(right == Right::Entitlement && would_repeat(&job.workload, workload));
         }
         if right == Right::Priority {
             return false;
@@ -213,4 +215,17 @@ impl<'q, 'a> Search<'q, 'a> {
         is_within_limits(snapshot.state, job.pool(), &self.committed(), &self.needs)
             && spares_static_reservations(snapshot.state, job.pool(), &staying, &free, &self.needs)
     }
+}
+
+/// Returns true if a preempted job would end one that came straight back after it last gave way to their pool. The
+/// manual has this exception, without which two pools could preempt each other for ever.
+fn would_repeat(job: &Workload, victim: &Workload) -> bool {
+    let mut yields = victim.timeline.iter().rev().filter_map(|entry| match &entry.what {
+        TimelineEvent::Preempted { pool, .. } | TimelineEvent::Shrunk { pool, .. } => Some((pool, entry.at)),
+        _ => None,
+    });
+    let Some(((pool, at), attempt)) = yields.next().zip(victim.live_attempt()) else { return false };
+    job.attempts.last().is_some_and(|last| last.is_preempted())
+        && *pool == victim.pool
+        && attempt.bound_at <= at.plus(victim.spec.longest_grace_period().0 + 60_000)
 }

@@ -107,6 +107,7 @@ fn open(file: &Path, found: &[(u128, AttemptState)]) -> Agent {
         cpu_milli: 64_000,
         memory_mib: 512_000,
         zone: None,
+        domains: vec![],
     });
     let found = found.iter().map(|(workload, state)| (attempt(*workload), state.clone())).collect();
     Agent::open(journal(file), AgentConfig::new(cluster, nodes.into()), found, MonotonicMs(0), UNIX).unwrap().0

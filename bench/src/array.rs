@@ -122,7 +122,7 @@ async fn run_array(program: &Path, folder: &Path, tasks: u32) -> Result<Value> {
 fn node(number: usize) -> Result<DeclaredNode> {
     let name = format!("gpu-{number}").parse()?;
     let sku = Some(Sku::from_driver("H100"));
-    Ok(DeclaredNode { name, sku, devices: 8, cpu_milli: 128_000, memory_mib: 786_432, zone: None })
+    Ok(DeclaredNode { name, sku, devices: 8, cpu_milli: 128_000, memory_mib: 786_432, zone: None, domains: vec![] })
 }
 
 /// The size of a replica, in bytes.

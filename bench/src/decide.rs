@@ -91,6 +91,7 @@ fn need(rng: &mut ChaCha8Rng) -> GroupNeed {
         spread: Spread::None,
         zones: Default::default(),
         constraints: None,
+        topology: None,
     }
 }
 
@@ -125,6 +126,7 @@ fn node(rng: &mut ChaCha8Rng, row: usize) -> Result<NodeCapacity> {
         activity_percent: Some(if whole == GPUS { 0 } else { rng.random_range(0..=100) }),
         held_activity: None,
         idle_attempts: None,
+        domains: None,
     })
 }
 

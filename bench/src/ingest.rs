@@ -40,7 +40,15 @@ pub struct Readings {
 
 /// Returns a node whose GPUs are known only from its readings.
 pub fn declared_node(node: usize) -> Result<DeclaredNode> {
-    Ok(DeclaredNode { name: name(node)?, sku: None, devices: 0, cpu_milli: 192_000, memory_mib: 2_000_000, zone: None })
+    Ok(DeclaredNode {
+        name: name(node)?,
+        sku: None,
+        devices: 0,
+        cpu_milli: 192_000,
+        memory_mib: 2_000_000,
+        zone: None,
+        domains: vec![],
+    })
 }
 
 impl Readings {

@@ -44,7 +44,18 @@ impl Client {
 
     /// Returns free capacity, and how many gangs fit.
     pub async fn capacity(&self, query: &CapacityQuery) -> Result<CapacityAnswer, ClientError> {
+        self.capacity_within(query, None).await
+    }
+
+    /// Does the same for gangs that each need one domain of a level of topology. Servers before 0.3.0 ignore the
+    /// level, and leave it out of their answer.
+    pub async fn capacity_within(
+        &self,
+        query: &CapacityQuery,
+        level: Option<&str>,
+    ) -> Result<CapacityAnswer, ClientError> {
         let query: Vec<(&str, String)> = [
+            ("within", level.map(str::to_owned)),
             ("sku", query.sku.as_ref().map(ToString::to_string)),
             ("region", query.region.as_ref().map(ToString::to_string)),
             ("gang", query.gang.map(|n| n.to_string())),

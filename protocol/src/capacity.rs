@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::ids::{AttemptId, CommandNumber, NodeName, Zone};
 use crate::kubernetes::NodeTraits;
 use crate::sku::Sku;
+use crate::topology::Domains;
 
 /// The activity value for unknown. Values of 0 to 100 are percent.
 pub const ACTIVITY_UNKNOWN: u8 = 255;
@@ -210,9 +211,23 @@ pub struct Columns {
     #[n(21, default)]
     #[serde(default)]
     pub idle_attempts: Vec<Vec<AttemptId>>,
+    /// The distinct places in the network, to which `node_domains` refers. They are no part of the traits, because
+    /// those would then differ from rack to rack.
+    #[n(22, default)]
+    #[serde(default)]
+    pub domains: Vec<Arc<Domains>>,
+    /// The node's domains: 0 if it has none, else their index in `domains` + 1. It is empty if no node has any.
+    #[n(23, default)]
+    #[serde(default)]
+    pub node_domains: Vec<u32>,
 }
 
 impl Columns {
+    /// Returns the domains of a row's node, if it has any.
+    pub fn domains_of(&self, row: usize) -> Option<&Arc<Domains>> {
+        self.domains.get(self.node_domains.get(row)?.checked_sub(1)? as usize)
+    }
+
     /// Returns the traits of a row's node, if they are known.
     pub fn traits_of(&self, row: usize) -> Option<&Arc<NodeTraits>> {
         named(&self.traits, *self.node_traits.get(row)?)

@@ -42,5 +42,6 @@ pub mod selector;
 pub mod sku;
 pub mod text;
 pub mod token;
+pub mod topology;
 pub mod tunnel;
 pub mod workload;

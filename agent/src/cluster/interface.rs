@@ -9,6 +9,7 @@ use protocol::kubernetes::NodeTraits;
 use protocol::node::NodeClosed;
 use protocol::resources::Resources;
 use protocol::sku::Sku;
+use protocol::topology::Domains;
 
 use super::attempt::{Assignment, MemberAssignment};
 use super::job::JobUpdate;
@@ -32,6 +33,8 @@ pub struct DeclaredNode {
     pub memory_mib: u64,
     /// Its zone, if declared.
     pub zone: Option<Zone>,
+    /// Its place in the network.
+    pub domains: Domains,
 }
 
 /// A node of the Kubernetes API server.
@@ -51,6 +54,8 @@ pub struct ClusterNode {
     pub max_pods: u16,
     /// Its zone, from its label.
     pub zone: Option<Zone>,
+    /// Its place in the network, from its labels.
+    pub domains: Domains,
     /// Its taints, labels and extended resources.
     pub traits: NodeTraits,
     /// Why it accepts no new members. `None` if it does.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use kube::Client;
 use protocol::kubernetes::{Interner, Toleration};
 use protocol::sku::ModelRule;
+use protocol::topology::LevelRule;
 use tokio::sync::mpsc::error::SendError;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval};
@@ -17,7 +18,7 @@ use super::facts::{Facts, FactsStore, NodeRow, Ownership, PodRow, Update, Watche
 use super::follow::{WatchUpdate, follow_with};
 use super::objects::{NodeObject, PodObject};
 use super::store::Store;
-use super::summary::{NODES, PODS, PodSummary, node, pod};
+use super::summary::{NODES, PODS, PodSummary, placed_node, pod};
 use crate::cluster::{ClusterNode, KUBERNETES_SILENT_AFTER_MS, KubernetesInput};
 
 /// How long changes are collected: a node that gets a hundred pods changes once.
@@ -40,6 +41,8 @@ pub struct FeedSettings {
     pub tolerations: Vec<Toleration>,
     /// The fleet's own rules for GPU models.
     pub rules: Vec<ModelRule>,
+    /// The fleet's own levels of topology.
+    pub levels: Vec<LevelRule>,
     /// Whose pods are not foreign.
     pub ownership: Ownership,
 }
@@ -66,7 +69,7 @@ pub async fn run_with_rules(
     enabled: watch::Receiver<bool>,
     stop: CancellationToken,
 ) {
-    let settings = FeedSettings { tolerations, rules, ownership: Ownership::default() };
+    let settings = FeedSettings { tolerations, rules, levels: vec![], ownership: Ownership::default() };
     run_with_facts(client, settings, inbox, watch::Sender::default(), enabled, stop).await;
 }
 
@@ -79,7 +82,7 @@ pub async fn run_with_facts(
     enabled: watch::Receiver<bool>,
     stop: CancellationToken,
 ) {
-    let FeedSettings { tolerations, rules, ownership } = settings;
+    let FeedSettings { tolerations, rules, levels, ownership } = settings;
     let (node_updates, nodes) = mpsc::channel(QUEUED_UPDATES);
     let (pod_updates, pods) = mpsc::channel(QUEUED_UPDATES);
     let (slice_updates, slices) = mpsc::channel(QUEUED_UPDATES);
@@ -106,7 +109,10 @@ pub async fn run_with_facts(
     // Objects are interned page by page, so that a list never holds all their labels.
     let mut node_interner = Interner::default();
     let read_node = |object: NodeObject| {
-        Some((Some(node(&object, &rules)), Some(NodeRow::read(object, &tolerations, &mut node_interner))))
+        Some((
+            Some(placed_node(&object, &rules, &levels)),
+            Some(NodeRow::read(object, &tolerations, &mut node_interner)),
+        ))
     };
     let mut pod_interner = Interner::default();
     let read_pod = |object: PodObject| {

@@ -6,6 +6,7 @@ use protocol::capacity::ANY_PODS;
 use protocol::ids::{AttemptId, NodeName, Zone};
 use protocol::kubernetes::{ARCH, LabelRequirement, NodeTraits, Quantity, REPORTED_LABELS, Round, Taint, ZONE};
 use protocol::sku::{ModelRule, Sku};
+use protocol::topology::{LevelRule, detect};
 use serde_json::Value;
 
 use super::GPU;
@@ -155,7 +156,28 @@ pub(super) fn node(object: &NodeObject, rules: &[ModelRule]) -> Result<ClusterNo
         is_unschedulable: is_unschedulable(object),
         fault: fault(object),
     };
-    Ok(ClusterNode { name, sku, offer, cpu_milli, memory_mib, max_pods, zone, traits, closed, passed_over })
+    Ok(ClusterNode {
+        name,
+        sku,
+        offer,
+        cpu_milli,
+        memory_mib,
+        max_pods,
+        zone,
+        domains: vec![],
+        traits,
+        closed,
+        passed_over,
+    })
+}
+
+/// Does the same as [`node`], and adds its place in the network.
+pub(super) fn placed_node(
+    object: &NodeObject,
+    rules: &[ModelRule],
+    levels: &[LevelRule],
+) -> Result<ClusterNode, String> {
+    Ok(ClusterNode { domains: detect(object.labels(), levels), ..node(object, rules)? })
 }
 
 fn units(amount: &Value) -> Option<u64> {

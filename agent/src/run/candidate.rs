@@ -93,6 +93,7 @@ pub async fn prepare(mut config: Config) -> Result<PreparedAgent, StartError> {
         let feed = kube::FeedSettings {
             tolerations: settings.tolerations.clone(),
             rules: settings.model_rules.clone(),
+            levels: settings.levels.clone(),
             ownership: kube::Ownership { cluster: cluster.to_string(), federation: settings.federation.clone() },
         };
         let (published, facts) = watch::channel(kube::Facts::default());

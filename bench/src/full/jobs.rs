@@ -119,6 +119,7 @@ impl Scale {
             cpu_milli: 64_000,
             memory_mib: 512 << 10,
             zone: None,
+            domains: vec![],
         })
     }
 

@@ -59,6 +59,7 @@ impl JobMix {
             cpu_milli,
             memory_mib,
             zone: None,
+            domains: vec![],
         })
     }
 }

@@ -29,6 +29,9 @@ pub struct Args {
     /// GPUs on each node of the gang [default: as many as the largest node has]
     #[arg(long, value_name = "G", requires = "gang")]
     gpus_per_node: Option<u32>,
+    /// Count only gangs that lie within one domain of this level, such as nvlink or leaf
+    #[arg(long, value_name = "LEVEL", requires = "gang")]
+    within: Option<String>,
     /// Show a past moment: how long ago, such as 2h, or a time in UTC, such as 2026-12-22T14:00
     #[arg(long, value_name = "TIME", group = "past", conflicts_with = "gang")]
     at: Option<String>,
@@ -79,6 +82,10 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
     let client = connect(global, PATIENCE_TO_READ)?;
     let query =
         CapacityQuery { sku: args.sku, region: args.region, gang: args.gang, gpus_per_node: args.gpus_per_node };
-    let response = progress::with_spinner("waiting for the server", client.capacity(&query)).await?;
+    let asking = client.capacity_within(&query, args.within.as_deref());
+    let response = progress::with_spinner("waiting for the server", asking).await?;
+    if response.gang.as_ref().is_some_and(|gang| gang.within != args.within) {
+        return Err(Failure::input("--within: this server knows no topology: upgrade it to 0.3.0").into());
+    }
     out.object(&response, || capacity::text(&response, out))
 }

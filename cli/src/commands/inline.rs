@@ -84,6 +84,15 @@ pub struct Inline {
     /// Prefer nodes in these zones
     #[arg(long, value_name = "ZONE", value_delimiter = ',')]
     prefer_zone: Vec<Zone>,
+    /// Keep all members in one network domain of this level, such as nvlink or leaf
+    #[arg(long, value_name = "LEVEL")]
+    within: Option<String>,
+    /// Use as few domains of this level as possible
+    #[arg(long, value_name = "LEVEL")]
+    prefer_within: Option<String>,
+    /// Apply --within to each N consecutive members instead of all
+    #[arg(long, value_name = "N", requires = "within")]
+    segment: Option<u32>,
     /// How often to retry the workload after it fails by itself [default: 0]
     #[arg(long, value_name = "N")]
     retries: Option<u32>,
@@ -178,6 +187,12 @@ impl Inline {
                 spread: self.spread.map_or(Spread::None, Spread::from),
                 max_cost_per_hour: self.max_cost_per_hour,
                 pin: self.pin,
+                topology: protocol::workload::TopologySpec {
+                    require: self.within.clone(),
+                    prefer: self.prefer_within.clone(),
+                    segment: self.segment,
+                    ..Default::default()
+                },
                 clusters: ClusterSpec {
                     require: self.cluster.clone(),
                     prefer: self.prefer_cluster.clone(),

@@ -13,6 +13,7 @@ use protocol::workload::Framework;
 use serde::Deserialize;
 
 use super::gpu_models::GpuModel;
+use super::topology::{self, LevelSection};
 use crate::exit::Failure;
 
 /// The fleet of `tidewater dev` if no file is given: three clusters in two regions.
@@ -28,6 +29,9 @@ pub struct Fleet {
     /// Rules for the GPU models of Kubernetes nodes, which go before the built-in ones.
     #[serde(default, rename = "gpu-model")]
     pub gpu_models: Vec<GpuModel>,
+    /// Levels of topology by the labels of Kubernetes nodes, the widest first.
+    #[serde(default)]
+    pub topology: Vec<LevelSection>,
 }
 
 /// A cluster.
@@ -50,6 +54,9 @@ pub struct Cluster {
     /// Groups of identical nodes. Clusters with Kubernetes don't need them.
     #[serde(default)]
     pub nodes: Vec<Nodes>,
+    /// The fleet's levels of topology.
+    #[serde(skip)]
+    pub levels: Vec<LevelSection>,
 }
 
 /// A group of identical nodes.
@@ -69,6 +76,9 @@ pub struct Nodes {
     /// The zone of the nodes, if it differs from the cluster's.
     #[serde(default)]
     pub zone: Option<Zone>,
+    /// The network domains of the nodes, by level.
+    #[serde(default)]
+    pub domains: BTreeMap<String, String>,
     /// The CPU cores per node.
     pub cpu: Cpu,
     /// The memory per node.
@@ -93,7 +103,8 @@ impl Fleet {
 
     /// Parses and checks the text of a fleet file.
     pub fn parse(text: &str) -> anyhow::Result<Self> {
-        let fleet: Fleet = toml::from_str(text)?;
+        let mut fleet: Fleet = toml::from_str(text)?;
+        fleet.clusters.iter_mut().for_each(|cluster| cluster.levels.clone_from(&fleet.topology));
         fleet.check()?;
         Ok(fleet)
     }
@@ -109,7 +120,8 @@ impl Fleet {
             cluster.declared().with_context(|| format!("cluster {}", cluster.name))?;
             cluster.info().with_context(|| format!("cluster {}", cluster.name))?;
         }
-        Ok(())
+        let groups = self.clusters.iter().flat_map(|cluster| &cluster.nodes);
+        topology::check(&self.topology, groups.flat_map(|group| group.domains.keys()))
     }
 }
 
@@ -156,6 +168,7 @@ impl Cluster {
                     cpu_milli: group.cpu.0,
                     memory_mib: group.memory.0,
                     zone: group.zone.as_ref().or(self.zone.as_ref()).cloned(),
+                    domains: topology::declared(&group.domains, &self.levels),
                 };
                 if nodes.iter().any(|n: &DeclaredNode| n.name == node.name) {
                     bail!("node {} is listed twice: give each group of nodes its own name", node.name);

@@ -26,6 +26,14 @@ pub fn find(nvml_lib: Option<PathBuf>) -> anyhow::Result<Option<(NodeConfig, Dec
     }
     let cpus = std::thread::available_parallelism().map_or(1, |n| n.get()) as u64;
     let memory_mib = rustix::system::sysinfo().totalram as u64 / (1024 * 1024);
-    let declared = DeclaredNode { name: node, sku: None, devices: 0, cpu_milli: cpus * 1000, memory_mib, zone: None };
+    let declared = DeclaredNode {
+        name: node,
+        sku: None,
+        devices: 0,
+        cpu_milli: cpus * 1000,
+        memory_mib,
+        zone: None,
+        domains: vec![],
+    };
     Ok(Some((config, declared)))
 }

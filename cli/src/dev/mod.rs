@@ -9,6 +9,7 @@ pub mod gpu_models;
 mod gpus;
 pub mod reload;
 mod sign_in;
+pub mod topology;
 
 use std::path::PathBuf;
 

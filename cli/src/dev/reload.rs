@@ -92,6 +92,7 @@ impl Reloader {
             updates.push((cluster, sender, cluster.info()?.prices));
         }
         pending.extend((fleet.gpu_models != self.started_with.gpu_models).then(|| "gpu-model".into()));
+        pending.extend((fleet.topology != self.started_with.topology).then(|| "topology".into()));
         pending.extend((self.runs_whole_fleet && fleet.clusters.len() > updates.len()).then(|| "new clusters".into()));
         let mut messages = vec![];
         for (cluster, sender, prices) in updates {
@@ -108,7 +109,7 @@ impl Reloader {
 
 /// Returns the changed fields that are read only at the start.
 fn fixed_changes(before: &Cluster, now: &Cluster) -> impl Iterator<Item = &'static str> {
-    let Cluster { name: _, prices: _, region, zone, frameworks, nodes } = now;
+    let Cluster { name: _, prices: _, region, zone, frameworks, nodes, levels: _ } = now;
     let fields = [
         ("region", *region != before.region),
         ("zone", *zone != before.zone),

@@ -68,6 +68,8 @@ fn fit(gang: &GangFit) -> String {
         1 => " with 1 GPU each".to_owned(),
         n => format!(" with {n} GPUs each"),
     };
+    let within = gang.within.as_deref().map(|level| format!(" in one {}", protocol::topology::noun(level)));
+    let each = each + &within.unwrap_or_default();
     let nodes = |n: u32| if n == 1 { "1 node".to_owned() } else { format!("{n} nodes") };
     let total: u64 = gang.fits.values().map(|n| u64::from(*n)).sum();
     let mut text = format!("Gangs of {}{each} that would start now: {total}\n", nodes(gang.nodes));

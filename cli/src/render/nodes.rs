@@ -12,12 +12,16 @@ pub fn list(nodes: &[FleetNode], out: &Out) -> String {
     }
     let mut columns = vec!["NODE", "STATE", "GPU", "#GPUS", "#RUNNING"];
     columns.extend(out.wide().then_some("ZONE"));
+    let shows_domains = out.wide() && nodes.iter().any(|node| !node.domains.is_empty());
+    columns.extend(shows_domains.then_some("DOMAINS"));
     columns.extend(["SINCE", "REASON"]);
     let mut table = Table::new(&columns);
     for node in nodes {
         let name = format!("{}/{}", node.cluster, node.name);
         let mut cells = vec![cell(name), state(node), known(node.sku.as_ref()), cell(node.gpus), cell(node.running)];
         cells.extend(out.wide().then(|| known(node.zone.as_ref())));
+        let domains: Vec<String> = node.domains.iter().map(|(level, path)| format!("{level}={path}")).collect();
+        cells.extend(shows_domains.then(|| known(Some(domains.join(",")).filter(|text| !text.is_empty()))));
         cells.push(known(joined(node, ",", |condition| age::since(Some(&condition.since)).unwrap_or_default())));
         cells.push(known(joined(node, "; ", |condition| condition.reason.clone())));
         table.row(cells);

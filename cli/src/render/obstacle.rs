@@ -51,7 +51,11 @@ pub fn sentence(obstacle: &Obstacle) -> String {
             let accepted = named(accepted);
             format!("has none of the models that {group} accepts: {accepted}")
         }
-        Obstacle::TooSmall { group, needs, holds, spread, zones, excluded } => {
+        Obstacle::TooSmall { domains: Some(_), .. } => obstacle.to_string(),
+        Obstacle::NoRoom { needs, fits, excluded, domains: Some(domains), .. } => {
+            format!("{}{}", domains.text(*needs, *fits), after(excluded))
+        }
+        Obstacle::TooSmall { group, needs, holds, spread, zones, excluded, .. } => {
             let (on_own_node, in_zones) = (on_own_node(*spread), in_zones(zones));
             format!(
                 "too small even when empty: {group} needs {needs}{in_zones}{on_own_node}, at most {holds} fit{}",

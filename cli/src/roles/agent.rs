@@ -124,6 +124,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let mut kubernetes = args.kubernetes.of(&cluster.name, args.data_dir.as_deref());
     if let Some(kubernetes) = &mut kubernetes {
         kubernetes.settings.model_rules = fleet.gpu_models.iter().map(|model| model.0.clone()).collect();
+        kubernetes.settings.levels = fleet.topology.iter().map(|section| section.rule()).collect();
     }
     let prices = reload::follow(args.fleet, &fleet, Some(&cluster.name))?[&cluster.name].clone();
     let mut ended = ShutdownSignal::new()?;

@@ -95,6 +95,7 @@ pub fn waiting() -> Value {
         held_by_attempts: 5,
         on_avoided: 0,
         avoided: None,
+        domains: None,
     };
     let wrong_region = Obstacle::WrongRegion { region: "us".parse().unwrap(), required: vec!["eu".parse().unwrap()] };
     let candidates = vec![
@@ -109,6 +110,7 @@ pub fn waiting() -> Value {
                 spread: Spread::None,
                 zones: vec![],
                 excluded: Default::default(),
+                domains: None,
             }),
             &[],
         ),

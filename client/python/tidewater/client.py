@@ -122,9 +122,13 @@ class Client:
         region: str | None = None,
         gang: int | None = None,
         gpus_per_node: int | None = None,
+        within: str | None = None,
     ) -> Capacity:
-        """Returns the free GPUs, and how many gangs of `gang` nodes with `gpus_per_node` GPUs would start now."""
-        query = {"sku": gpu, "region": region, "gang": gang, "gpus-per-node": gpus_per_node}
+        """Returns the free GPUs, and how many gangs of `gang` nodes with `gpus_per_node` GPUs would start now.
+
+        With `within`, each gang lies in one domain of that level of topology, such as "nvlink".
+        """
+        query = {"sku": gpu, "region": region, "gang": gang, "gpus-per-node": gpus_per_node, "within": within}
         return Capacity(self._transport.request("GET", "/capacity", query))
 
 

@@ -11,6 +11,7 @@ use protocol::ids::{AttemptId, ClusterName, CommandNumber, NodeName, Zone};
 use protocol::kubernetes::{NodeTraits, Taint};
 use protocol::resources::Resources;
 use protocol::sku::Sku;
+use protocol::topology::Domains;
 
 use crate::facts::ClusterFacts;
 
@@ -127,6 +128,8 @@ pub struct NodeCapacity {
     pub sku: Option<Sku>,
     /// Its zone, if known.
     pub zone: Option<Zone>,
+    /// Its place in the network, if known.
+    pub domains: Option<Arc<Domains>>,
     /// Its taints, labels and extended resources, if it is a Kubernetes node.
     pub traits: Option<Arc<NodeTraits>>,
     /// The most pods that it runs, or [`ANY_PODS`].
@@ -179,6 +182,7 @@ impl NodeCapacity {
             name,
             sku,
             zone: None,
+            domains: None,
             traits: None,
             max_pods: ANY_PODS,
             free_pods: ANY_PODS,

@@ -35,6 +35,7 @@
 //! | | | schedules |
 //! | | | stored ConfigMaps and Services; finalizers; applications of `spark-submit` |
 //! | | | accounts of usage; budgets |
+//! | | | `placement.topology`; ComputeDomains |
 
 use std::fmt;
 

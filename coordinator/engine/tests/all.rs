@@ -42,3 +42,4 @@ mod stories;
 mod support;
 mod tasks;
 mod time_limits;
+mod topology;

@@ -57,6 +57,7 @@ fn decision() -> Decision {
             is_quarantine: false,
             is_refusal: false,
         }),
+        domains: None,
     };
     let copies = Copies { clusters: vec![cluster("eu-1")], regions: vec![Region::new("us-east").unwrap()], more: 2 };
     let no_copy = Obstacle::NoCopy { data: imagenet(), size: DataSize(2 << 20), copies };

@@ -278,6 +278,7 @@ fn obstacle_numbers_match_fleet() {
         held_by_attempts: 1,
         on_avoided: 0,
         avoided: None,
+        domains: None,
     };
     assert_eq!(obstacle, expected);
 }

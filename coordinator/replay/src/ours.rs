@@ -115,6 +115,7 @@ pub(crate) fn gang(pod: &Pod) -> Vec<GroupNeed> {
         spread: Spread::None,
         zones: Default::default(),
         constraints: None,
+        topology: None,
     }]
 }
 

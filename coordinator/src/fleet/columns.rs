@@ -119,6 +119,7 @@ impl CapacityTable {
             name: self.columns.name[row].clone(),
             sku: self.columns.sku_of(row).cloned(),
             zone: self.columns.zone_of(row).cloned(),
+            domains: self.columns.domains_of(row).cloned(),
             traits: self.columns.traits_of(row).cloned(),
             max_pods: self.columns.max_pods.get(row).copied().unwrap_or(ANY_PODS),
             free_pods: self.free_pods(row),
@@ -158,7 +159,7 @@ impl CapacityTable {
         self.dirty.fill(0);
     }
 
-    /// Updates a row in place. Name, model, zone, traits, source, sharing and totals only change with a
+    /// Updates a row in place. Name, model, zone, domains, traits, source, sharing and totals only change with a
     /// snapshot.
     fn refresh_row(&self, row: usize, node: &mut NodeCapacity) {
         let range = self.devices_of(row);

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use protocol::capacity::{CapacityFrame, Changes, Columns, Delta, MAX_NODES, Snapshot};
 use protocol::ids::MonotonicMs;
+use protocol::topology::MAX_LEVELS;
 
 use super::Stream;
 use super::columns::CapacityTable;
@@ -115,6 +116,7 @@ fn check_columns(columns: &Columns) -> Result<(), IntakeError> {
     ];
     let optional = [
         ("node_traits", columns.node_traits.len()),
+        ("node_domains", columns.node_domains.len()),
         ("max_pods", columns.max_pods.len()),
         ("free_pods", columns.free_pods.len()),
         ("idle_attempts", columns.idle_attempts.len()),
@@ -146,6 +148,13 @@ fn check_columns(columns: &Columns) -> Result<(), IntakeError> {
     }
     if let Some(traits) = columns.node_traits.iter().find(|t| usize::from(**t) > columns.traits.len()) {
         return Err(malformed(format!("traits {traits} of {} are named", columns.traits.len())));
+    }
+    if let Some(domains) = columns.node_domains.iter().find(|at| **at as usize > columns.domains.len()) {
+        return Err(malformed(format!("domains {domains} of {} are named", columns.domains.len())));
+    }
+    let levels: BTreeSet<_> = columns.domains.iter().flat_map(|all| all.iter()).map(|domain| &domain.level).collect();
+    if levels.len() > MAX_LEVELS {
+        return Err(malformed(format!("{} levels of topology; at most {MAX_LEVELS} are allowed", levels.len())));
     }
     let mut names = BTreeSet::new();
     match columns.name.iter().find(|name| !names.insert(*name)) {

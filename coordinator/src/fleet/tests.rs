@@ -23,6 +23,8 @@ pub(crate) fn snapshot(sequence: u64, devices: &[u16]) -> Snapshot {
             name: (0..nodes).map(|n| NodeName::new(format!("n{n}")).unwrap()).collect(),
             traits: vec![],
             node_traits: vec![],
+            domains: vec![],
+            node_domains: vec![],
             max_pods: vec![],
             free_pods: vec![],
             idle_attempts: vec![],

@@ -79,6 +79,10 @@ rules:
   - apiGroups: [trainer.kubeflow.org]
     resources: [trainingruntimes]
     verbs: [create, delete, get, list]
+  # A job may bring a ComputeDomain, with which its GPUs share memory across nodes.
+  - apiGroups: [resource.nvidia.com]
+    resources: [computedomains]
+    verbs: [create, delete, get, list, watch]
   # The kinds that serve. `update` scales them and rolls out changes, and resizes elastic Ray jobs.
   - apiGroups: [apps]
     resources: [deployments, statefulsets]

@@ -28,10 +28,11 @@ spec:
           - services
           - sparkapplications
         scope: Namespaced
-      - apiGroups: [apps, jobset.x-k8s.io, kubeflow.org, leaderworkerset.x-k8s.io, ray.io, trainer.kubeflow.org]
+      - apiGroups: [apps, jobset.x-k8s.io, kubeflow.org, leaderworkerset.x-k8s.io, ray.io, resource.nvidia.com, trainer.kubeflow.org]
         apiVersions: ["*"]
         operations: [CREATE, UPDATE]
         resources:
+          - computedomains
           - deployments
           - jobsets
           - leaderworkersets
@@ -66,10 +67,11 @@ metadata:
 spec:
   matchConstraints:
     resourceRules:
-      - apiGroups: [apps, jobset.x-k8s.io, kubeflow.org, leaderworkerset.x-k8s.io, ray.io, trainer.kubeflow.org]
+      - apiGroups: [apps, jobset.x-k8s.io, kubeflow.org, leaderworkerset.x-k8s.io, ray.io, resource.nvidia.com, trainer.kubeflow.org]
         apiVersions: ["*"]
         operations: [CREATE, DELETE, UPDATE]
         resources:
+          - computedomains
           - deployments
           - jobsets
           - leaderworkersets

@@ -77,10 +77,11 @@ kustomize.toolkit.fluxcd.io/prune: disabled
 
 {{/* The rule of an admission policy for these operations on the built-in kinds that need no code of their own. */}}
 {{- define "tidewater.definedKinds" -}}
-- apiGroups: [apps, jobset.x-k8s.io, kubeflow.org, leaderworkerset.x-k8s.io, ray.io, trainer.kubeflow.org]
+- apiGroups: [apps, jobset.x-k8s.io, kubeflow.org, leaderworkerset.x-k8s.io, ray.io, resource.nvidia.com, trainer.kubeflow.org]
   apiVersions: ["*"]
   operations: {{ . }}
   resources:
+    - computedomains
     - deployments
     - jobsets
     - leaderworkersets

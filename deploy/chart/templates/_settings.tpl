@@ -51,6 +51,7 @@ gpus = {{ int . }}
 {{- range kindIs "slice" $fleet.cluster | ternary $fleet.cluster list }}
 {{- if eq (toString .name) $.Values.agent.cluster }}
 {{- list (omit . "prices") (get $fleet "gpu-model") (include "tidewater.coordinators" $) | toJson }}
+{{- with $fleet.topology }}{{ toJson . }}{{ end }}
 {{- end }}
 {{- end }}
 {{- end }}

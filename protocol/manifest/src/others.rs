@@ -90,8 +90,8 @@ impl Others {
         if kind == priority_classes::KIND {
             return self.priority_classes.add(object);
         }
-        let is_companion =
-            kind == "ResourceClaimTemplate" || (matches!(kind, "ConfigMap" | "Service") && value["apiVersion"] == "v1");
+        let is_companion = matches!(kind, "ResourceClaimTemplate" | "ComputeDomain")
+            || (matches!(kind, "ConfigMap" | "Service") && value["apiVersion"] == "v1");
         let (companion, advice) = match is_companion.then(|| Companion::new(&value)) {
             Some(Ok(template)) if template.is_claim_template() => {
                 (Some(template), "no job of its namespace refers to it: name it in resourceClaimTemplateName".into())
@@ -114,7 +114,11 @@ impl Others {
                 return Err(object.locate(errors));
             }
             let namespace = value["metadata"]["namespace"].as_str().unwrap_or(default.as_str());
-            let key = (namespace.to_owned(), companion.kind, name.to_owned());
+            // Pods refer to a ComputeDomain by the name of its claim template.
+            let key = match companion.template_name() {
+                Some(template) => (namespace.to_owned(), CompanionKind::ResourceClaimTemplate, template),
+                None => (namespace.to_owned(), companion.kind, name.to_owned()),
+            };
             if let Some(first) = self.by_name.get(&key).map(|index| &self.all[*index]) {
                 let what = format!("another {kind} {name} is at {}: give each its own name", first.warning.place());
                 let is_same = first.companion.as_ref() == Some(companion);

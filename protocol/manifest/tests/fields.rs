@@ -42,7 +42,7 @@ fn only_values_that_change_meaning_get_a_warning() {
 #[test]
 fn hints_for_other_schedulers_get_a_remedy() {
     for (key, remedy) in [
-        ("kueue.x-k8s.io/podset-required-topology", "podAffinity"),
+        ("volcano.sh/network-topology-mode", "spec.placement.topology"),
         ("kueue.x-k8s.io/queue-name", "move it to metadata.labels"),
         ("kai.scheduler/queue", "tidewater.dev/pool"),
         ("scheduling.volcano.sh/queue-name", "tidewater.dev/pool"),

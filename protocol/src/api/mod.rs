@@ -399,6 +399,9 @@ pub struct GangFit {
     pub nodes: u32,
     /// The number of GPUs on each node.
     pub gpus_per_node: u32,
+    /// The level of topology at which each gang shares a domain.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub within: Option<String>,
     /// The number of gangs that fit now, by cluster.
     pub fits: BTreeMap<String, u32>,
     /// The size in nodes of the largest gang that could start now.

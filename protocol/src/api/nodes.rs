@@ -21,6 +21,9 @@ pub struct FleetNode {
     /// Its zone, if it is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<Zone>,
+    /// Its network domains by level.
+    #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub domains: std::collections::BTreeMap<String, String>,
     /// The number of its GPUs.
     pub gpus: u64,
     /// The number of live attempts with members on it.

@@ -43,6 +43,7 @@ impl WorkloadSpec {
         self.check_data(&mut bad);
         self.check_companions(&mut bad);
         self.check_clusters(&mut bad);
+        self.check_topology(&mut bad);
         self.check_secrets(&mut bad);
         self.check_tokens(&mut bad);
         self.check_volumes(&mut bad);

@@ -1,5 +1,5 @@
-//! ConfigMaps, Services, ResourceClaimTemplates and training runtimes that come with a workload. They are created with
-//! each attempt, and deleted with it.
+//! ConfigMaps, Services, ResourceClaimTemplates, ComputeDomains and training runtimes that come with a workload. They are
+//! created with each attempt, and deleted with it.
 //!
 //! A sweep has thousands of jobs with the same ConfigMap. So the replicated state keeps each content once, and a
 //! stored specification has only its digest.
@@ -23,6 +23,10 @@ pub const MAX_COMPANION_BYTES: usize = 256 * 1024;
 pub const ONLY_CLUSTER_IP: &str = "a job that finishes may have only Services of the type ClusterIP";
 /// The version in which claim templates are stored and created.
 const CLAIM_API: &str = "resource.k8s.io/v1";
+/// The version of NVIDIA's ComputeDomains.
+pub const COMPUTE_DOMAIN_API: &str = "resource.nvidia.com/v1beta1";
+/// The field of a ComputeDomain with the name of the claim template that its controller creates.
+pub const CHANNEL_TEMPLATE: &str = "/spec/channel/resourceClaimTemplate/name";
 
 /// Returns true if a Service of this type can be reached from outside its cluster.
 pub fn is_exposed(service_type: &str) -> bool {
@@ -43,6 +47,9 @@ pub enum CompanionKind {
     #[n(3, level = 7)]
     #[serde(alias = "ClusterTrainingRuntime")]
     TrainingRuntime,
+    /// NVIDIA's object that lets the GPUs of several nodes share memory.
+    #[n(4, level = 7)]
+    ComputeDomain,
 }
 
 /// An object that comes with a manifest. It is written as the Kubernetes object itself, or as `kind`, `name` and
@@ -65,8 +72,9 @@ impl Companion {
     /// # Errors
     /// It can't come with a workload. The message says why.
     pub fn new(object: &Value) -> Result<Self, String> {
-        let kind = CompanionKind::deserialize(&object["kind"])
-            .map_err(|_| "its kind must be ConfigMap, Service, ResourceClaimTemplate or TrainingRuntime")?;
+        let kind = CompanionKind::deserialize(&object["kind"]).map_err(
+            |_| "its kind must be ConfigMap, Service, ResourceClaimTemplate, ComputeDomain or TrainingRuntime",
+        )?;
         let name = object["metadata"]["name"].as_str().or(object["name"].as_str()).filter(|name| is_dns_name(name));
         let name = name.ok_or("it needs a name of a-z, 0-9, '-' and '.'")?.to_owned();
         if let Some(digest) = object["digest"].as_str() {
@@ -85,6 +93,14 @@ impl Companion {
                 Some(_) => return Err(format!("its apiVersion is not supported: write it for {CLAIM_API}")),
             }
             content["apiVersion"] = json!(CLAIM_API);
+        } else if kind == CompanionKind::ComputeDomain {
+            if object["apiVersion"].as_str().is_some_and(|version| version != COMPUTE_DOMAIN_API) {
+                return Err(format!("its apiVersion is not supported: write it for {COMPUTE_DOMAIN_API}"));
+            }
+            if !object.pointer(CHANNEL_TEMPLATE).and_then(Value::as_str).is_some_and(is_dns_name) {
+                return Err("it needs a spec.channel.resourceClaimTemplate.name of a-z, 0-9, '-' and '.'".into());
+            }
+            content["apiVersion"] = json!(COMPUTE_DOMAIN_API);
         } else if kind == CompanionKind::TrainingRuntime {
             (content["apiVersion"], content["kind"]) = (json!(RUNTIME_API), json!(kind));
         } else if let Some(spec) = content.get_mut("spec").and_then(Value::as_object_mut) {
@@ -97,14 +113,23 @@ impl Companion {
         Ok(Self { kind, name, digest: String::new(), content: Some(Arc::new(content.to_string())) })
     }
 
-    /// Returns true for a ResourceClaimTemplate.
+    /// Returns true for a ResourceClaimTemplate, and for a ComputeDomain, from which its controller creates one.
     pub fn is_claim_template(&self) -> bool {
-        self.kind == CompanionKind::ResourceClaimTemplate
+        matches!(self.kind, CompanionKind::ResourceClaimTemplate | CompanionKind::ComputeDomain)
+    }
+
+    /// Returns the name by which pods claim its devices, if it is a claim template.
+    pub fn template_name(&self) -> Option<String> {
+        match self.kind {
+            CompanionKind::ResourceClaimTemplate => Some(self.name.clone()),
+            CompanionKind::ComputeDomain => Some(self.object()?.pointer(CHANNEL_TEMPLATE)?.as_str()?.to_owned()),
+            _ => None,
+        }
     }
 
     /// Returns true if the gang of its workload depends on its content.
     pub fn shapes_gang(&self) -> bool {
-        matches!(self.kind, CompanionKind::ResourceClaimTemplate | CompanionKind::TrainingRuntime)
+        self.is_claim_template() || self.kind == CompanionKind::TrainingRuntime
     }
 
     /// Returns the type of a Service, unless that is `ClusterIP`.
@@ -153,6 +178,11 @@ pub fn companions_too_large(bytes: usize) -> Option<String> {
 }
 
 impl WorkloadSpec {
+    /// Returns true if a ComputeDomain comes with it.
+    pub fn has_compute_domain(&self) -> bool {
+        self.objects.iter().any(|object| object.kind == CompanionKind::ComputeDomain)
+    }
+
     pub(super) fn check_companions(&self, bad: &mut impl FnMut(String, String)) {
         let (all, field) = (&self.objects, || "spec.objects".to_owned());
         let are_of_template = self.pod_template.is_some() && all.iter().all(Companion::is_claim_template);

@@ -30,6 +30,8 @@ pub enum Feature {
     RayJob,
     /// An application of `spark-submit`.
     SparkSubmit,
+    /// A required `spec.placement.topology`.
+    Topology,
 }
 
 impl Feature {
@@ -37,7 +39,9 @@ impl Feature {
     pub fn supported_by(self) -> &'static str {
         match self {
             Feature::Code => "a cluster with an agent of 0.3.0 or later, which in Kubernetes needs --guard-image",
-            Feature::Launcher | Feature::Arrays | Feature::RayJob => "a cluster with an agent of 0.3.0 or later",
+            Feature::Launcher | Feature::Arrays | Feature::RayJob | Feature::Topology => {
+                "a cluster with an agent of 0.3.0 or later"
+            }
             Feature::Volumes
             | Feature::PodTemplate
             | Feature::ResourceClaims
@@ -59,6 +63,7 @@ impl fmt::Display for Feature {
             Feature::Code => "spec.code",
             Feature::RayJob => "spec.ray.job",
             Feature::SparkSubmit => "spark-submit",
+            Feature::Topology => "spec.placement.topology",
             Feature::RunPolicy => "the retries or fixed names of a manifest",
         })
     }
@@ -93,6 +98,9 @@ pub struct Features {
     /// [`Feature::SparkSubmit`].
     #[n(8, default, level = 7)]
     pub spark_submit: bool,
+    /// [`Feature::Topology`].
+    #[n(9, default, level = 7)]
+    pub topology: bool,
 }
 
 impl Features {
@@ -107,6 +115,7 @@ impl Features {
         code: true,
         ray_job: true,
         spark_submit: false,
+        topology: true,
     };
     /// What a Kubernetes cluster supports.
     pub const OF_KUBERNETES: Self = Self {
@@ -119,6 +128,7 @@ impl Features {
         code: true,
         ray_job: true,
         spark_submit: true,
+        topology: true,
     };
 
     /// Returns the first of these features that is not supported.
@@ -132,6 +142,7 @@ impl Features {
             (Feature::Code, self.code && !supported.code),
             (Feature::RayJob, self.ray_job && !supported.ray_job),
             (Feature::SparkSubmit, self.spark_submit && !supported.spark_submit),
+            (Feature::Topology, self.topology && !supported.topology),
             (Feature::RunPolicy, self.run_policy && !supported.run_policy),
         ]
         .into_iter()
@@ -154,6 +165,7 @@ impl WorkloadSpec {
             code: self.code.is_some(),
             ray_job: self.ray_job().is_some(),
             spark_submit: self.is_from_spark_submit(),
+            topology: self.placement.topology.is_required(),
         }
     }
 }

@@ -34,6 +34,7 @@ impl WorkloadSpec {
                 need.each = template.whole_pod(need.each);
             }
         }
+        self.add_topology(&mut gang);
         gang
     }
 
@@ -52,6 +53,7 @@ impl WorkloadSpec {
             spread: self.placement.spread,
             zones: self.placement.zones.clone(),
             constraints: None,
+            topology: None,
         };
         let fixed = |name: &str, head: &HeadSpec| {
             let each = Resources { cpu_milli: head.cpu.0, memory_mib: head.memory.0, gpu_milli: 0 };

@@ -21,6 +21,8 @@ mod ray_version;
 mod schedule;
 mod secrets;
 mod tokens;
+mod topology;
+mod topology_annotations;
 mod volumes;
 
 use std::collections::BTreeMap;
@@ -41,7 +43,8 @@ pub use array::{ArraySpec, MAX_TASKS, Task};
 pub use array_option::BadArray;
 pub use clusters::ClusterSpec;
 pub use companions::{
-    Companion, CompanionKind, MAX_COMPANION_BYTES, MAX_COMPANIONS, ONLY_CLUSTER_IP, companions_too_large, is_exposed,
+    CHANNEL_TEMPLATE, COMPUTE_DOMAIN_API, Companion, CompanionKind, MAX_COMPANION_BYTES, MAX_COMPANIONS,
+    ONLY_CLUSTER_IP, companions_too_large, is_exposed,
 };
 pub use controls::Controls;
 pub use features::{Feature, Features};
@@ -66,6 +69,7 @@ pub use schedule::{
 };
 pub use secrets::{MAX_SECRETS, SecretUse};
 pub use tokens::{MAX_TOKEN_LIFE, MAX_TOKENS, MIN_TOKEN_LIFE, TOKEN_FILE, TOKEN_LIFE, TokenUse, token_variable};
+pub use topology::{TopologyNeed, TopologySpec, confined_groups};
 pub use volumes::{BadVolume, MAX_VOLUMES, VolumeUse, is_same_folder};
 
 /// The largest number of members in a gang.
@@ -494,9 +498,18 @@ pub struct GroupNeed {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[n(6, default, level = 3)]
     pub constraints: Option<Arc<PodConstraints>>,
+    /// Its demands on the network, which it shares with the other [`confined_groups`]. They follow from the placement.
+    #[serde(skip)]
+    #[n(skip)]
+    pub topology: Option<Arc<TopologyNeed>>,
 }
 
 impl GroupNeed {
+    /// Returns true if it runs within certain domains or not at all.
+    pub fn requires_domains(&self) -> bool {
+        self.topology.as_ref().is_some_and(|need| need.is_required())
+    }
+
     /// Returns true if it would rather have the first of its GPU models than the others.
     pub fn prefers_models(&self) -> bool {
         !self.skus.is_empty() && !self.constraints.as_ref().is_some_and(|constraints| constraints.has_equal_models)

@@ -4,7 +4,7 @@ use record::Record;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterSpec, is_default};
+use super::{ClusterSpec, TopologySpec, is_default};
 use crate::ids::{Region, WorkloadName, Zone};
 use crate::resources::Money;
 
@@ -36,6 +36,10 @@ pub struct PlacementSpec {
     #[serde(default, skip_serializing_if = "is_default")]
     #[n(6, default, level = 3)]
     pub clusters: ClusterSpec,
+    /// How close to each other its members are in the network. By default they are as close as free nodes allow.
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[n(7, default, level = 7)]
+    pub topology: TopologySpec,
 }
 
 /// Whether the members of a group run on separate nodes. Different groups of a workload may still

@@ -69,6 +69,7 @@ pub fn specs() -> Vec<(&'static str, WorkloadSpec)> {
             same_cluster_as: Some(WorkloadName::new("prepare").unwrap()),
             max_cost_per_hour: Some(Money(400_500)),
             pin: true,
+            topology: Default::default(),
         },
         data: vec![
             DataNeed { data: DataKey::Name(DataName::new("imagenet").unwrap()), require: true },
@@ -209,6 +210,8 @@ pub fn capacity_frames() -> Vec<(&'static str, CapacityFrame)> {
         left_milli: vec![0, 750, 0, 0, 0],
         traits: vec![],
         node_traits: vec![],
+        domains: vec![],
+        node_domains: vec![],
         max_pods: vec![],
         free_pods: vec![],
         idle_attempts: vec![],

@@ -120,6 +120,7 @@ fn config(place: usize, scenario: Scenario, random: &mut Random) -> AgentConfig 
         cpu_milli: 24_000,
         memory_mib: 32 * 1024,
         zone: None,
+        domains: vec![],
     });
     speed_up(AgentConfig::new(cluster, nodes.collect()))
 }

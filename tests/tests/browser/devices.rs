@@ -22,6 +22,7 @@ pub fn summed(node: &NodeStatus) -> NodeCapacity {
         name: node.name.clone(),
         sku: node.sku.clone(),
         zone: None,
+        domains: Default::default(),
         traits: None,
         max_pods: protocol::capacity::ANY_PODS,
         free_pods: protocol::capacity::ANY_PODS,

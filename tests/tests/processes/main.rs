@@ -19,6 +19,7 @@ mod chart;
 mod clients;
 mod clouds;
 mod commands;
+mod compute_domains;
 mod conformance;
 mod console;
 mod cordons;

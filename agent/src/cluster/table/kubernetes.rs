@@ -181,6 +181,8 @@ impl Table {
             (at.cpu_milli, at.memory_mib, at.source(), at.sharing(), at.zone.clone(), of_kubernetes)
         };
         let before = shape(at);
+        let has_moved = at.domains != node.domains;
+        at.domains = node.domains;
         let had = at.kubernetes.take().map(|of| of.pods).unwrap_or_default();
         self.kubernetes.update_pod_nodes(&node.name, &had, &pods);
         let slices = node.offer.slices;
@@ -198,7 +200,7 @@ impl Table {
             // The readings are those of whole GPUs.
             self.drop_readings(row);
         }
-        if before != shape(&self.rows[row]) {
+        if has_moved || before != shape(&self.rows[row]) {
             // Only a snapshot can transmit these.
             self.generation += 1;
         }

@@ -73,6 +73,7 @@ impl Table {
             let row = table.row_named(&node.name);
             table.rows[row].sku = node.sku.clone();
             table.rows[row].zone = node.zone.clone();
+            table.rows[row].domains.clone_from(&node.domains);
             table.rows[row].cpu_milli = node.cpu_milli;
             table.rows[row].memory_mib = node.memory_mib;
             table.rows[row].count = usize::from(node.devices);
@@ -277,6 +278,7 @@ impl Table {
             name: name.clone(),
             sku: None,
             zone: None,
+            domains: vec![],
             cpu_milli: 0,
             memory_mib: 0,
             first: self.devices.len(),
@@ -430,6 +432,16 @@ impl Table {
                 columns.node_traits.push(place(of.map(|of| &of.traits), &mut known, &mut columns.traits));
                 columns.max_pods.push(of.map_or(ANY_PODS, |of| of.max_pods));
                 columns.free_pods.push(row.free_pods);
+            }
+        }
+        if self.rows.iter().any(|row| !row.domains.is_empty()) {
+            let mut known = BTreeMap::from([(&[][..], 0)]);
+            for row in &self.rows {
+                let position = *known.entry(&row.domains[..]).or_insert_with(|| {
+                    columns.domains.push(row.domains.clone().into());
+                    columns.domains.len() as u32
+                });
+                columns.node_domains.push(position);
             }
         }
         columns.device_state = self.devices.iter().map(|d| d.state).collect();

@@ -78,6 +78,7 @@ pub(super) struct Row {
     /// The published model: read from the devices, else from the label, else declared.
     pub(super) sku: Option<Sku>,
     pub(super) zone: Option<Zone>,
+    pub(super) domains: protocol::topology::Domains,
     pub(super) cpu_milli: u64,
     pub(super) memory_mib: u64,
     /// Its devices are `devices[first..first + count]` of the table.

@@ -21,6 +21,7 @@ pub fn cluster_node(name: &str, devices: u16) -> ClusterNode {
         traits: Default::default(),
         closed: None,
         passed_over: None,
+        domains: vec![],
     }
 }
 

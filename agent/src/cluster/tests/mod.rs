@@ -133,6 +133,7 @@ pub fn config() -> AgentConfig {
         cpu_milli: 64_000,
         memory_mib: 512_000,
         zone: None,
+        domains: vec![],
     };
     AgentConfig::new(cluster, vec![declared("a"), declared("b")])
 }

@@ -179,6 +179,7 @@ fn launch_waits_for_node_list() {
         traits: Default::default(),
         closed: None,
         passed_over: None,
+        domains: vec![],
     };
     let all = KubernetesInput::Changed { nodes: vec![(a, NodePods::default())], gone: vec![] };
     let out = step(&mut agent, 20, Input::Kubernetes(all));

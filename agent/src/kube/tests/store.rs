@@ -30,6 +30,7 @@ fn node(n: u8, cpu_milli: u64) -> ClusterNode {
         traits: Default::default(),
         closed: None,
         passed_over: None,
+        domains: vec![],
     }
 }
 

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::labels::{CAPACITY_GATE, PINNED_NODE, PREFERRED_NODE};
 use super::manifests::{PREFERRED, REQUIRED, narrowed, node_term, without_nodes};
-use super::pods::{annotation, completion_index, gates, name_of, node_of, pinned_node};
+use super::pods::{annotation, gates, name_of, node_of, pinned_node, rank};
 
 /// A pod that has passed the gate and still needs capacity.
 #[derive(Debug, Clone, Copy)]
@@ -71,13 +71,13 @@ pub(super) fn assign<'a>(
     // Timestamps have whole seconds. Within one, the length puts `exec-9` before `exec-10`.
     waiting.sort_by_key(|pod| {
         let created = pod.metadata.creation_timestamp.as_ref().map(|at| at.0);
-        (completion_index(pod), created, name_of(pod).len(), name_of(pod))
+        (rank(pod, by_rank.len()), created, name_of(pod).len(), name_of(pod))
     });
     waiting.truncate(by_rank.len().saturating_sub(occupants.len()));
     let mut assigned = vec![];
     let mut others = vec![];
     for pod in waiting {
-        match completion_index(pod).map(|index| by_rank[index % by_rank.len()]) {
+        match rank(pod, by_rank.len()).map(|index| by_rank[index % by_rank.len()]) {
             Some(node) if take(node) => assigned.push((pod, node)),
             _ => others.push(pod),
         }

@@ -46,6 +46,8 @@ pub enum Kind {
     Secret,
     /// The runtime that an attempt's TrainJob names.
     TrainingRuntime,
+    /// NVIDIA's object that lets the GPUs of an attempt share memory across nodes.
+    ComputeDomain,
     /// A kind that only definitions name.
     Other(&'static KindName),
 }
@@ -76,7 +78,7 @@ impl Kind {
     pub fn named(names: &KindName) -> Self {
         // Kinds are copied everywhere, and an agent meets only a few. So their names are never freed.
         static OTHERS: Mutex<BTreeSet<&'static KindName>> = Mutex::new(BTreeSet::new());
-        let mut known = Kind::LISTED.into_iter().chain([Kind::TrainingRuntime]);
+        let mut known = Kind::LISTED.into_iter().chain([Kind::TrainingRuntime, Kind::ComputeDomain]);
         known.find(|kind| kind.plural() == names.plural && kind.api_version() == names.api_version).unwrap_or_else(
             || {
                 let mut others = OTHERS.lock().expect("no holder of this lock panics");
@@ -102,6 +104,7 @@ impl Kind {
             Kind::ResourceClaim => ("resource.k8s.io", "v1", "ResourceClaim", "resourceclaims"),
             Kind::Secret => ("", "v1", "Secret", "secrets"),
             Kind::TrainingRuntime => ("trainer.kubeflow.org", "v1alpha1", "TrainingRuntime", "trainingruntimes"),
+            Kind::ComputeDomain => ("resource.nvidia.com", "v1beta1", "ComputeDomain", "computedomains"),
             Kind::Other(KindName { api_version, kind, plural }) => {
                 let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
                 (group, version, kind, plural)

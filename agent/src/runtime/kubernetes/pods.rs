@@ -47,6 +47,15 @@ pub(super) fn completion_index(pod: &Pod) -> Option<usize> {
     pod.metadata.labels.as_ref()?.get("batch.kubernetes.io/job-completion-index")?.parse().ok()
 }
 
+/// Returns the rank of a pod in a group of this size, if its controller numbers its pods.
+pub(super) fn rank(pod: &Pod, members: usize) -> Option<usize> {
+    let number = |label: &str| pod.metadata.labels.as_ref()?.get(label)?.parse::<usize>().ok();
+    let of_job = number("jobset.sigs.k8s.io/job-index").zip(number("jobset.sigs.k8s.io/replicatedjob-replicas"));
+    // Each Job of a JobSet counts from 0, and its pods belong together.
+    let first = of_job.map_or(0, |(job, jobs)| job.saturating_mul(members / jobs.max(1)));
+    Some(completion_index(pod).or_else(|| number("training.kubeflow.org/replica-index"))?.saturating_add(first))
+}
+
 /// Returns the pod's scheduling gates.
 pub(super) fn gates(pod: &Pod) -> &[PodSchedulingGate] {
     pod.spec.as_ref().and_then(|spec| spec.scheduling_gates.as_deref()).unwrap_or_default()

@@ -94,6 +94,8 @@ pub struct KubernetesSettings {
     pub tolerations: Vec<Toleration>,
     /// The fleet file's rules for the GPU models of nodes.
     pub model_rules: Vec<ModelRule>,
+    /// The fleet's own levels of topology, the widest first.
+    pub levels: Vec<protocol::topology::LevelRule>,
     /// The scheduler that places the pods. `None` is the cluster's default.
     pub scheduler: Option<String>,
     /// The folder for logs of attempts whose pods are gone. `None` if logs are lost with the pods.
@@ -143,6 +145,7 @@ impl KubernetesSettings {
             pod_labels: vec![],
             tolerations: vec![],
             model_rules: vec![],
+            levels: vec![],
             scheduler: None,
             log_folder: None,
             log_retention: LOG_RETENTION,
@@ -168,7 +171,7 @@ impl KubernetesSettings {
 
     /// Returns true if no pod of a workload may run outside its placement.
     pub(super) fn requires_planned_nodes(&self, spec: &WorkloadSpec) -> bool {
-        spec.placement.pin || self.pin == Pin::Required
+        spec.placement.pin || spec.placement.topology.is_required() || self.pin == Pin::Required
     }
 
     /// Returns how long the scheduler may refuse a pod on its planned node. That ends before the pod counts as stuck.

@@ -24,6 +24,7 @@ struct CapacityParams {
     region: Option<Region>,
     gang: Option<u32>,
     gpus_per_node: Option<u32>,
+    within: Option<String>,
 }
 
 impl CapacityParams {
@@ -33,12 +34,16 @@ impl CapacityParams {
             region: params.parsed("region")?,
             gang: params.parsed("gang")?,
             gpus_per_node: params.parsed("gpus-per-node")?,
+            within: params.given("within").map(str::to_owned),
         };
         if query.gang == Some(0) {
             return Err(ApiError::Malformed("parameter gang=0: a gang has at least one node".into()));
         }
         if query.gang.is_none() && query.gpus_per_node.is_some() {
             return Err(ApiError::Malformed("parameter gpus-per-node requires gang=N".into()));
+        }
+        if query.gang.is_none() && query.within.is_some() {
+            return Err(ApiError::Malformed("parameter within requires gang=N".into()));
         }
         Ok(query)
     }
@@ -48,7 +53,7 @@ impl CapacityParams {
     }
 }
 
-/// `GET /capacity?sku=&region=&gang=N&gpus-per-node=G`. The default of `gpus-per-node` is the size
+/// `GET /capacity?sku=&region=&gang=N&gpus-per-node=G&within=LEVEL`. The default of `gpus-per-node` is the size
 /// of the largest node of that model. The response is based on what the agents report to this
 /// replica.
 pub async fn get(api: Api, Query(params): Query<Params>) -> Result<Json<CapacityAnswer>, ApiError> {
@@ -57,6 +62,9 @@ pub async fn get(api: Api, Query(params): Query<Params>) -> Result<Json<Capacity
         if let Some(model) = query.sku.as_mut().filter(|model| !model.is_listed()) {
             let found = model.in_fleet(&view.capacity.models());
             *model = found.map_err(|unknown| ApiError::Malformed(format!("parameter sku: {unknown}")))?;
+        }
+        if let Some(unknown) = query.within.as_ref().and_then(|level| plan::unknown_level(view.capacity, level)) {
+            return Err(ApiError::Malformed(format!("parameter within: {unknown}")));
         }
         Ok(Json(free_capacity(view, &query)))
     };
@@ -126,6 +134,12 @@ fn gang(view: &View<'_>, query: &CapacityParams, nodes: u32) -> GangFit {
     let largest_node = u32::try_from(largest_node).unwrap_or(1);
     let gang =
         GangQuestion { nodes, gpus_per_node: query.gpus_per_node.unwrap_or(largest_node), sku: query.sku.clone() };
-    let found = plan::gangs(view.state, &capacity, &gang);
-    GangFit { nodes, gpus_per_node: gang.gpus_per_node, fits: found.fits, largest: found.largest }
+    let found = plan::gangs_within(view.state, &capacity, &gang, query.within.as_deref());
+    GangFit {
+        nodes,
+        gpus_per_node: gang.gpus_per_node,
+        within: query.within.clone(),
+        fits: found.fits,
+        largest: found.largest,
+    }
 }

@@ -212,7 +212,9 @@ impl<'a> ClusterNodes<'a> {
         });
         let status =
             |cordon| objects::cordon_status(self.view, (cluster, Some(name)), cordon, live.iter().copied(), tenant);
+        let domains = reported.and_then(|node| node.domains.as_deref()).into_iter().flatten();
         FleetNode {
+            domains: domains.map(|domain| (domain.level.to_string(), domain.path.to_string())).collect(),
             cluster: cluster.clone(),
             name: name.clone(),
             sku: reported.and_then(|node| node.sku.clone()),

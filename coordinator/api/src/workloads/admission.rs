@@ -94,6 +94,8 @@ impl Admission {
         let mut found = manifest::warnings(spec);
         found.extend(manifest::fields::warnings(spec, &placed.name, has_policy));
         found.extend(self.complete(&placed, spec).map_err(invalid)?);
+        // A pod template needs that level in any case.
+        found.splice(..0, spec.translate_topology(has_policy || spec.manifest.is_none()));
         if let Some(scheduled) = ScheduledKind::of(spec) {
             found.iter_mut().for_each(|warning| warning.field = scheduled.in_template(&warning.field));
         }

@@ -22,6 +22,7 @@ use super::model_demand::ModelDemand;
 use super::models::ClusterModels;
 use super::plan_cache::{CachedCluster, ClusterSummary, InFlight, NodeRows, PlanCache, unassigned};
 use super::profiles::NodeProfiles;
+use super::topology::{NamedLevels, NetworkLevels};
 use super::waste::{NodeWaste, Waste, WasteModel};
 use super::zones::ZoneChoice;
 use crate::capacity::{Capacity, ClusterCapacity, NodeCapacity};
@@ -40,6 +41,7 @@ pub(crate) struct TargetCluster<'a> {
     pub(crate) marks: AvoidanceMarks,
     pub(super) state: &'a State,
     pub(super) pods: Box<ClusterPods>,
+    pub(super) named_levels: NamedLevels,
     /// The index of each of its models in the waste model.
     fleet_models: SmallVec<[usize; 4]>,
     /// The models for groups that name none; computed on first use.
@@ -123,6 +125,7 @@ impl<'a> TargetCluster<'a> {
             marks: AvoidanceMarks::default(),
             state,
             pods: Box::default(),
+            named_levels: NamedLevels::default(),
             fleet_models: SmallVec::new(),
             whole_gpus: OnceCell::new(),
         }
@@ -165,6 +168,10 @@ impl<'a> TargetCluster<'a> {
         &self.summary.profiles
     }
 
+    pub(crate) fn levels(&self) -> &NetworkLevels {
+        &self.summary.levels
+    }
+
     /// Returns all free capacity before anything is placed.
     pub(crate) fn initially_free(&self) -> &Amounts {
         &self.summary.free
@@ -192,6 +199,7 @@ impl<'a> TargetCluster<'a> {
     /// been submitted.
     pub(crate) fn shapes(&self, gang: &[GroupNeed], order: ModelOrder, owner: Option<&Workload>) -> GangShape {
         let zones = ZoneChoice::of(self.profiles(), gang);
+        let topology = self.topologies(gang);
         let mut all_filters = self.filters(gang, owner).into_iter().flatten();
         let shape = |need: &GroupNeed| {
             let filters = all_filters.next();
@@ -203,6 +211,7 @@ impl<'a> TargetCluster<'a> {
                 spread: need.spread,
                 profiles: self.profiles().ranks(&need.zones, pod),
                 zones: zones.clone(),
+                topology: topology(need),
                 filters,
             }
         };
@@ -360,15 +369,15 @@ impl<'a> TargetClusters<'a> {
     }
 }
 
-/// Returns the nodes of a frame that accept members, with what is free on them. For a single pass over them,
-/// this is much faster than making a target.
+/// Returns the nodes of a frame that accept members, with their rows and what is free on them. For a single pass
+/// over them, this is much faster than making a target.
 pub(crate) fn open_nodes<'a>(
     state: &State,
     cluster: &Cluster,
     frame: &'a ClusterCapacity,
-) -> impl Iterator<Item = (&'a NodeCapacity, FreeResources)> + use<'a> {
+) -> impl Iterator<Item = (u32, &'a NodeCapacity, FreeResources)> + use<'a> {
     let in_flight = missing_from_frame(state, cluster, frame);
-    frame.nodes.iter().filter_map(move |node| Some((node, unassigned(node, &in_flight)?)))
+    (0..).zip(&frame.nodes).filter_map(move |(row, node)| Some((row, node, unassigned(node, &in_flight)?)))
 }
 
 fn missing_from_frame(state: &State, cluster: &Cluster, frame: &ClusterCapacity) -> InFlight {

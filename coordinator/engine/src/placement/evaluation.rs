@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use protocol::control::{GroupPlacement, NodeShare};
 use protocol::ids::ClusterName;
 use protocol::workload::{Framework, GroupNeed};
+use smallvec::SmallVec;
 
 pub(crate) use super::assignment::NodeVersion;
 use super::assignment::best_node;
@@ -17,6 +18,7 @@ use super::obstacles::{obstacle_to_cluster, stale_capacity, too_little_free, too
 use super::price::affordable_gangs;
 use super::requirements::Requirements;
 use super::score::Score;
+use super::topology::TopologyChoice;
 use super::waste::WasteModel;
 use crate::state::Workload;
 use crate::state::reasons::{Candidate, Obstacle};
@@ -117,7 +119,7 @@ impl ClusterSearch {
         allowed: &dyn NodeFilter,
     ) -> Option<NodeVersion> {
         let [(_, shapes)] = &self.forms[..] else { return None };
-        let [member @ GroupShape { count: 1, filters: None, .. }] = &shapes[..] else { return None };
+        let [member @ GroupShape { count: 1, filters: None, topology: None, .. }] = &shapes[..] else { return None };
         let scorer = target.scorer(waste);
         best_node(&mut target.free_capacity, allowed, member, &scorer)
     }
@@ -179,7 +181,7 @@ pub(crate) fn best_placement(
 ) -> Option<FeasibleCluster> {
     let found = fit(&mut target.free_capacity, constraints.allowed, shapes, scorer);
     let Fit::Fits(assignments, waste) = found else { return None };
-    let score = Score::new(target, constraints.requirements, gang, &assignments, waste, constraints.order);
+    let score = Score::new(target, constraints.requirements, (gang, shapes), &assignments, waste, constraints.order);
     Some(FeasibleCluster { cluster: target.cluster.info.name.clone(), score, assignments })
 }
 
@@ -197,11 +199,15 @@ pub(crate) fn evaluate_on(
     let is_admitted = |(shape, assignment): (&GroupShape, &GroupAssignment)| {
         assignment.nodes.iter().all(|(row, members)| shape.spread.most(shape.admitted(capacity, *row)) >= *members)
     };
-    if !shapes.iter().zip(&assignments).all(is_admitted) || !fits_on(capacity, &shapes, &assignments, &BestFit) {
+    let keeps_topology = TopologyChoice::of(&shapes).is_none_or(|topology| topology.holds(&shapes, &assignments));
+    if !keeps_topology
+        || !shapes.iter().zip(&assignments).all(is_admitted)
+        || !fits_on(capacity, &shapes, &assignments, &BestFit)
+    {
         return None;
     }
     let waste = total_waste(capacity, &shapes, &assignments, &scorer)?;
-    let score = Score::new(target, requirements, gang, &assignments, waste, ModelOrder::InOrder);
+    let score = Score::new(target, requirements, (gang, &shapes), &assignments, waste, ModelOrder::InOrder);
     Some(FeasibleCluster { cluster: target.cluster.info.name.clone(), score, assignments })
 }
 
@@ -231,26 +237,30 @@ pub(crate) fn place_gang(
     placements(target, gang, assignments)
 }
 
-/// Returns the members of a gang by node.
+/// Returns the members of a gang by node. Ranks follow that order, so the nodes of each domain are adjacent.
 pub(crate) fn placements(
     target: &TargetCluster<'_>,
     gang: &[GroupNeed],
     assignments: &[GroupAssignment],
 ) -> Vec<GroupPlacement> {
-    gang.iter().zip(assignments).map(|(need, assignment)| placement(target, need, assignment)).collect()
-}
-
-pub(crate) fn placement(target: &TargetCluster<'_>, need: &GroupNeed, assignment: &GroupAssignment) -> GroupPlacement {
-    let share = |(row, members): (&u32, &u64)| {
-        let node = target.node(*row)?.name.clone();
-        Some(NodeShare { node, members: u32::try_from(*members).ok()? })
+    let topology = target.topologies(gang);
+    let placement = |(need, assignment): (&GroupNeed, &GroupAssignment)| {
+        let mut nodes: SmallVec<[_; 1]> = assignment.nodes.iter().collect();
+        if let Some(topology) = topology(need).filter(|_| nodes.len() > 1) {
+            nodes.sort_by_cached_key(|(row, _)| topology.position(**row));
+        }
+        let share = |(row, members): (&u32, &u64)| {
+            let node = target.node(*row)?.name.clone();
+            Some(NodeShare { node, members: u32::try_from(*members).ok()? })
+        };
+        GroupPlacement {
+            group: need.name.clone(),
+            each: need.each,
+            sku: target.sku(assignment.sku).cloned(),
+            nodes: nodes.into_iter().filter_map(share).collect(),
+        }
     };
-    GroupPlacement {
-        group: need.name.clone(),
-        each: need.each,
-        sku: target.sku(assignment.sku).cloned(),
-        nodes: assignment.nodes.iter().filter_map(share).collect(),
-    }
+    gang.iter().zip(assignments).map(placement).collect()
 }
 
 /// Returns the infeasible clusters with their obstacles, as reasons of a decision.

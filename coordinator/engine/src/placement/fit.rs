@@ -15,7 +15,8 @@
 //! are equal to the workload the one where the gang wastes least is chosen. All members of a group
 //! get one model.
 //!
-//! In a cluster with several zones, all this happens for each of them first (`zones`).
+//! In a cluster with several zones, all this happens for each of them first (`zones`). In one with
+//! network domains, it happens within the fewest of those (`topology`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,6 +33,7 @@ use super::filters::{self, GroupFilters};
 use super::free_capacity::{FreeCapacity, NodeClass, SkuId};
 use super::free_resources::{DEVICE, FreeResources};
 use super::profiles::ProfileRanks;
+use super::topology::TopologyChoice;
 use super::waste::{NodeWaste, Waste};
 use super::zones::ZoneChoice;
 
@@ -49,6 +51,8 @@ pub(crate) struct GroupShape {
     pub(crate) profiles: ProfileRanks,
     /// The same for all groups of a gang.
     pub(crate) zones: Option<Arc<ZoneChoice>>,
+    /// The same for all groups that it confines.
+    pub(crate) topology: Option<Arc<TopologyChoice>>,
     /// All groups of a gang have filters, or none.
     pub(crate) filters: Option<Arc<GroupFilters>>,
 }
@@ -79,10 +83,11 @@ impl GroupShape {
 
     /// Returns how many of its members a node admits, whatever is free on it.
     pub(crate) fn admitted(&self, capacity: &FreeCapacity, row: u32) -> u64 {
-        if self.profiles.accept(capacity.profile(row)) { self.admitted_by_filters(row) } else { 0 }
+        let is_in_domain = self.topology.as_ref().is_none_or(|topology| topology.admits(row));
+        if is_in_domain && self.profiles.accept(capacity.profile(row)) { self.admitted_by_filters(row) } else { 0 }
     }
 
-    /// Returns the same without regard to zones and taints.
+    /// Returns the same without regard to zones, domains and taints.
     pub(crate) fn admitted_by_filters(&self, row: u32) -> u64 {
         self.filters.as_ref().map_or(u64::MAX, |filters| filters.room_on_empty(row, &self.each))
     }
@@ -90,7 +95,7 @@ impl GroupShape {
     /// Returns the group by which the classes of one model are ranked.
     pub(super) fn on_model(&self, sku: SkuId) -> Self {
         let skus = AcceptedModels::by_rank(sku.map(|sku| (sku, 0)));
-        Self { skus, profiles: self.profiles.clone(), zones: None, filters: None, ..*self }
+        Self { skus, profiles: self.profiles.clone(), zones: None, topology: None, filters: None, ..*self }
     }
 
     fn needs_shares(&self) -> bool {
@@ -216,9 +221,10 @@ pub(super) fn usable_classes<'a>(
     classes.filter(|(class, _)| allowed.allows(class))
 }
 
-/// The criteria between placements of a gang in one cluster: the tiers of their models, the workload's earlier
-/// failures on their nodes, the worst zone, members without GPUs on GPU nodes, members beside faults, and waste.
-type PlacementRank = (Vec<u16>, u64, Option<u8>, u64, u64, i64);
+/// The criteria between placements of a gang in one cluster. First come the tiers of their models, the workload's
+/// earlier failures on their nodes, the worst zone, and members without GPUs on GPU nodes. Then extra network domains,
+/// members beside faults, and waste.
+type PlacementRank = ((Vec<u16>, u64, Option<u8>, u64), u64, u64, i64);
 
 /// Returns the rank of a placement. The lowest is best.
 pub(super) fn rank(
@@ -230,14 +236,23 @@ pub(super) fn rank(
     let groups = || gang.iter().zip(assignments);
     let nodes = || groups().flat_map(|(group, assignment)| assignment.nodes.iter().map(move |node| (group, node)));
     let on_gpu_nodes = nodes().filter(|(group, (row, _))| group.each.gpu_milli == 0 && capacity.sku(**row).is_some());
-    (
+    let choices = (
         groups().map(|(group, assignment)| group.skus.tier(assignment.sku).unwrap_or(0)).collect(),
         nodes().map(|(_, (row, _))| u64::from(capacity.failures(*row))).sum(),
         nodes().map(|(group, (row, _))| group.profiles.of(capacity.profile(*row))).max().flatten(),
         on_gpu_nodes.map(|(_, (_, members))| members).sum(),
+    );
+    (
+        choices,
+        extra_domains(gang, assignments),
         assignments.iter().map(|assignment| assignment.beside_faults(capacity)).sum(),
         waste.sum(),
     )
+}
+
+/// Returns the number of network domains that a placement has beyond the fewest.
+pub(super) fn extra_domains(gang: &[GroupShape], assignments: &[GroupAssignment]) -> u64 {
+    TopologyChoice::of(gang).map_or(0, |topology| topology.extra_domains(gang, assignments))
 }
 
 /// Places a whole gang where it wastes least, in one zone if possible. Free capacity is restored afterwards.
@@ -247,10 +262,16 @@ pub(crate) fn fit(
     gang: &[GroupShape],
     scorer: &dyn Scorer,
 ) -> Fit {
-    match gang.first().and_then(|group| group.zones.as_deref()) {
+    let mut found = match gang.first().and_then(|group| group.zones.as_deref()) {
         Some(zones) => zones.fit(capacity, allowed, gang, scorer),
         None => fit_anywhere(capacity, allowed, gang, scorer),
+    };
+    if let ([group @ GroupShape { topology: Some(topology), .. }], Fit::Fits(assignments, _)) = (gang, &mut found)
+        && scorer.is_ranked()
+    {
+        topology.move_to_used_domain(capacity, group, &mut assignments[0]);
     }
+    found
 }
 
 /// Places a whole gang like [`fit`], in any number of zones.
@@ -266,9 +287,13 @@ pub(super) fn fit_anywhere(
     // A single member can't be split among models, so one ranking serves for all of them.
     if let [member @ GroupShape { count: 1, filters: None, .. }] = gang
         && scorer.is_ranked()
+        && member.topology.as_ref().is_none_or(|topology| !topology.is_required())
     {
+        // Rankings are the same for all topologies.
+        let plain = member.topology.as_ref().map(|_| GroupShape { topology: None, ..member.clone() });
         let mut assignment = GroupAssignment::on(None);
-        let (placed, waste) = assign_ranked(capacity, allowed, member, &mut assignment, scorer);
+        let (placed, waste) =
+            assign_ranked(capacity, allowed, plain.as_ref().unwrap_or(member), &mut assignment, scorer);
         return if placed == 1 { Fit::Fits(vec![assignment], waste) } else { Fit::No };
     }
     // Most gangs have one group and nothing to choose. With many clusters this is most of what an
@@ -305,6 +330,21 @@ pub(super) fn fit_anywhere(
 /// Places a gang with one model for each group. `budget` is what exact searches for this gang may
 /// still cost.
 fn fit_on_models(
+    capacity: &mut FreeCapacity,
+    allowed: &dyn NodeFilter,
+    gang: &[GroupShape],
+    models: &[SkuId],
+    budget: &mut u64,
+    scorer: &dyn Scorer,
+) -> Fit {
+    match TopologyChoice::of(gang) {
+        Some(topology) => topology.fit(capacity, allowed, (gang, models), budget, scorer),
+        None => fit_on_nodes(capacity, allowed, gang, models, budget, scorer),
+    }
+}
+
+/// Does the same without regard to network domains.
+pub(super) fn fit_on_nodes(
     capacity: &mut FreeCapacity,
     allowed: &dyn NodeFilter,
     gang: &[GroupShape],

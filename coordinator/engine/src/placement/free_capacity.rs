@@ -217,6 +217,25 @@ impl FreeCapacity {
         self.set_with_undo(row, self.on_node(row).clone(), free);
     }
 
+    /// Runs a search that sees only these nodes. It must use no rankings, and roll back what it allocates.
+    pub(super) fn within<T>(&mut self, rows: impl IntoIterator<Item = u32>, search: impl FnOnce(&mut Self) -> T) -> T {
+        let all = std::mem::take(&mut self.classes);
+        for row in rows {
+            let (class, order) = (self.class_with(row, self.on_node(row)), self.order(row));
+            if all.contains(&class, order) {
+                self.classes.insert(class, order);
+            }
+        }
+        let found = search(self);
+        self.classes = all;
+        found
+    }
+
+    /// Returns the nodes of a node's class, the least active first.
+    pub(super) fn equivalents(&self, row: u32) -> impl Iterator<Item = u32> {
+        self.classes.nodes(&self.class_with(row, self.on_node(row)))
+    }
+
     /// Returns a copy for searches that need no rankings.
     pub(crate) fn unranked_copy(&mut self) -> Self {
         let rankings = std::mem::take(&mut self.rankings);

@@ -8,6 +8,7 @@
 //! | `fit`, `accepted_models`, `assignment`, `exact_search` | whether a gang fits into free capacity, and on which nodes |
 //! | `filters` | the filters of kube-scheduler that are checked node by node |
 //! | `zones`, `architecture`, `gpu_taints` | keeping a gang in one zone, off Arm nodes, and off GPU nodes |
+//! | `topology` | keeping a gang in few network domains |
 //! | `score`, `waste`, `model_demand`, `cutting_stock` | which of several placements is best |
 //! | `ranking` | the best nodes of a cluster for a group, without a look at all of them |
 //! | `decision` | the reasons that a binding records |
@@ -39,5 +40,6 @@ pub(crate) mod profiles;
 mod ranking;
 pub(crate) mod requirements;
 mod score;
+pub(crate) mod topology;
 mod waste;
 pub(crate) mod zones;

@@ -244,6 +244,7 @@ mod tests {
             spread: Spread::None,
             zones: Default::default(),
             constraints: None,
+            topology: None,
         })
     }
 

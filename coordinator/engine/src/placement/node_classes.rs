@@ -175,6 +175,10 @@ impl NodeClasses {
         self.slots[slot].nodes.iter().map(|node| node.row())
     }
 
+    pub(super) fn contains(&self, class: &NodeClass, node: NodeOrder) -> bool {
+        self.in_order.get(class).is_some_and(|slot| self.slots[*slot].nodes.contains(&node))
+    }
+
     /// Returns a class if it still exists.
     pub(super) fn get(&self, handle: ClassHandle) -> Option<&NodeClass> {
         (self.serials[handle.slot] == handle.serial).then(|| &self.slots[handle.slot].class)

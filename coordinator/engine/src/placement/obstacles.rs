@@ -10,7 +10,7 @@ use protocol::capacity::{NodeState, Sharing};
 use protocol::control::ClusterInfo;
 use protocol::ids::Zone;
 use protocol::resources::{Gpus, Resources};
-use protocol::workload::{Framework, GroupNeed};
+use protocol::workload::{COMPUTE_DOMAIN_API, Framework, GroupNeed};
 use smallvec::SmallVec;
 
 use super::accepted_models::AcceptedModels;
@@ -23,6 +23,7 @@ use super::free_capacity::{AVOIDED, FreeCapacity, SkuId};
 use super::free_resources::{DEVICE, FreeResources};
 use super::price::within_budget;
 use super::requirements::Requirements;
+use super::topology::shortage;
 use super::zones::{in_zone, needs_one_zone};
 use crate::capacity::FRESH_MS;
 use crate::state::Workload;
@@ -55,6 +56,10 @@ pub(crate) fn unmet_requirement(
     if let Some(kind) = spec.defined_kind().filter(|kind| !info.kinds.contains(&kind.resource())) {
         let wanted = format!("{} ({})", kind.kind, kind.api_version);
         return Some(Obstacle::NoKind { wanted, operator: kind.operator.clone() });
+    }
+    if spec.has_compute_domain() && !info.kinds.contains(&format!("{COMPUTE_DOMAIN_API}/computedomains")) {
+        let wanted = format!("ComputeDomain ({COMPUTE_DOMAIN_API})");
+        return Some(Obstacle::NoKind { wanted, operator: "NVIDIA's DRA driver".into() });
     }
     if spec.needs_operator() && !info.manifests.contains(&framework) {
         return Some(Obstacle::NoManifests { framework });
@@ -158,6 +163,22 @@ pub(crate) fn too_small(
         return None;
     }
     let (confined, first) = closest_to_fitting(target, owner, gang, &AllNodes, |target| target.empty());
+    // If no node at all suits a member, that says more than the size of the domains.
+    if let Some(short) = shortage(target, shapes, &AllNodes, |target| target.empty())
+        && (first.fitting > 0 || !short.reason.known.is_empty())
+    {
+        let GroupNeed { name, spread, zones, .. } = gang[short.group].clone();
+        let (needs, holds, domains) = (narrow(short.needs), narrow(short.fits), Some(short.reason));
+        return Some(Obstacle::TooSmall {
+            group: name,
+            needs,
+            holds,
+            spread,
+            zones: zones.require,
+            excluded: None,
+            domains,
+        });
+    }
     let need = &confined[first.group];
     let excluded = excluded_nodes(target, need, &shapes[first.group], &gang[first.group], first.filtered, |_, node| {
         Cow::Owned(FreeResources::of_empty(node))
@@ -169,6 +190,7 @@ pub(crate) fn too_small(
         spread: need.spread,
         zones: need.zones.require.clone(),
         excluded,
+        domains: None,
     })
 }
 
@@ -182,12 +204,22 @@ pub(crate) fn too_little_free(
     owner: Option<&Workload>,
     gang: &[GroupNeed],
 ) -> Obstacle {
-    let (confined, first) = closest_to_fitting(target, owner, gang, &NotAvoided, |target| &mut target.free_capacity);
-    let need = &confined[first.group];
-    let shape = &target.shapes(&confined, ModelOrder::InOrder, owner)[first.group];
+    let (confined, mut first) =
+        closest_to_fitting(target, owner, gang, &NotAvoided, |target| &mut target.free_capacity);
+    let shapes = target.shapes(&confined, ModelOrder::InOrder, owner);
+    let short = shortage(target, &shapes, &NotAvoided, |target| &mut target.free_capacity);
+    if let Some(short) = &short {
+        first = FirstThatDoesNotFit { group: short.group, sku: short.sku, fitting: short.fits, ..first };
+    }
+    let (need, shape) = (&confined[first.group], &shapes[first.group]);
+    let best_domain = short.as_ref().and_then(|short| short.rows.as_ref());
     let admitted = |row: u32| {
         let has_model = need.each.gpu_milli == 0 || target.free_capacity.sku(row) == first.sku;
-        if has_model { shape.admitted(&target.free_capacity, row) } else { 0 }
+        if has_model && best_domain.is_none_or(|rows| rows.binary_search(&row).is_ok()) {
+            shape.admitted(&target.free_capacity, row)
+        } else {
+            0
+        }
     };
     let is_accepted = |row: u32| admitted(row) > 0;
     let (on_avoided, avoided) = target.fit_on_avoided(need, is_accepted);
@@ -205,7 +237,7 @@ pub(crate) fn too_little_free(
         sku: target.sku(first.sku).cloned(),
         spread: need.spread,
         zones: need.zones.require.clone(),
-        needs: need.count,
+        needs: short.as_ref().map_or(need.count, |short| narrow(short.needs)),
         fits: narrow(first.fitting),
         held_by_ghosts,
         held_by_sick,
@@ -214,6 +246,7 @@ pub(crate) fn too_little_free(
         on_avoided: narrow(on_avoided),
         avoided,
         excluded: causes.next().map(|cause| with_others(cause, causes)),
+        domains: short.as_ref().map(|short| short.reason.clone()),
     }
 }
 

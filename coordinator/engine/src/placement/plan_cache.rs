@@ -21,6 +21,7 @@ use super::free_capacity::{FreeCapacity, NewNode};
 use super::free_resources::FreeResources;
 use super::models::ClusterModels;
 use super::profiles::NodeProfiles;
+use super::topology::NetworkLevels;
 use super::waste::WasteModel;
 use crate::capacity::{NodeCapacity, Nodes};
 use crate::closed_nodes::ClosedNodes;
@@ -71,6 +72,7 @@ pub(super) struct ClusterSummary {
     in_flight: InFlight,
     pub(super) models: ClusterModels,
     pub(super) profiles: NodeProfiles,
+    pub(super) levels: NetworkLevels,
     /// All free capacity, before this plan's bindings.
     pub(super) free: Amounts,
     free_or_used: OnceLock<Amounts>,
@@ -93,6 +95,7 @@ impl ClusterSummary {
                 in_flight,
                 models,
                 profiles,
+                levels: NetworkLevels::of(nodes),
                 free,
                 free_or_used,
                 empty,
@@ -167,6 +170,7 @@ impl ClusterSummary {
             |cached: &Option<FreeCapacity>, anew: &FreeCapacity| cached.as_ref().is_none_or(|cached| cached == anew);
         *free == free_anew
             && (&self.models, &self.profiles, &self.free) == (&anew.models, &anew.profiles, &anew.free)
+            && self.levels == anew.levels
             && self.free_or_used.get().is_none_or(|cached| cached == anew.free_or_used(nodes))
             && is_same(&self.empty, anew.empty(nodes))
             && is_same(&self.healthy, anew.healthy(nodes))
@@ -221,8 +225,8 @@ fn changed_rows(before: &Nodes, now: &Nodes) -> Option<Vec<u32>> {
     for (row, (before, now)) in (0u32..).zip(before.iter().zip(now)) {
         let kind = |node: &NodeCapacity| (node.state, node.sharing, node.total, node.max_pods);
         if kind(before) != kind(now)
-            || (&before.name, &before.sku, &before.zone, &before.traits)
-                != (&now.name, &now.sku, &now.zone, &now.traits)
+            || (&before.name, &before.sku, &before.zone, &before.traits, &before.domains)
+                != (&now.name, &now.sku, &now.zone, &now.traits, &now.domains)
         {
             return None;
         }

@@ -7,7 +7,7 @@ use protocol::workload::GroupNeed;
 use smallvec::SmallVec;
 
 use super::clusters::{ModelOrder, TargetCluster, activity};
-use super::fit::GroupAssignment;
+use super::fit::{GroupAssignment, GroupShape, extra_domains};
 use super::requirements::Requirements;
 use super::waste::Waste;
 use crate::capacity::NodeCapacity;
@@ -32,6 +32,8 @@ pub(crate) struct Score {
     model: u64,
     /// Members without GPUs on nodes that have some.
     cpu_on_gpu: u64,
+    /// The number of network domains beyond the fewest.
+    extra_domains: u64,
     /// Members with GPUs on nodes that have sick devices or ghosts: what broke those may break
     /// more.
     beside_faults: u64,
@@ -61,7 +63,7 @@ impl Score {
     pub(crate) fn new(
         target: &TargetCluster<'_>,
         requirements: &Requirements<'_>,
-        gang: &[GroupNeed],
+        (gang, shapes): (&[GroupNeed], &[GroupShape]),
         assignments: &[GroupAssignment],
         kinds: Waste,
         order: ModelOrder,
@@ -87,6 +89,7 @@ impl Score {
             more_zones: more_zones(nodes()),
             model: groups().map(model_rank).max().unwrap_or(0),
             cpu_on_gpu: without_gpus.map(|(_, assignment)| members_on_gpu_nodes(target, assignment)).sum(),
+            extra_domains: extra_domains(shapes, assignments),
             beside_faults: assignments.iter().map(|a| a.beside_faults(&target.free_capacity)).sum(),
             wasted: exactly.div_euclid(WASTE_STEP),
             cost,
@@ -114,6 +117,7 @@ impl Score {
             if_any(Criterion::MoreZones, self.more_zones).filter(|_| self.level >= Level(7)),
             count(Criterion::Model, self.model),
             count(Criterion::CpuOnGpuNodes, self.cpu_on_gpu),
+            if_any(Criterion::ExtraDomains, self.extra_domains).filter(|_| self.level >= Level(7)),
             if_any(Criterion::BesideFaults, self.beside_faults),
             waste(Criterion::Wasted, self.wasted * WASTE_STEP),
             count(Criterion::Cost, self.cost),

@@ -89,6 +89,7 @@ fn within(group: &GroupShape, profiles: &Range<ProfileId>) -> GroupShape {
         profiles: group.profiles.within(profiles),
         skus: group.skus.clone(),
         zones: None,
+        topology: group.topology.clone(),
         filters: group.filters.clone(),
         ..*group
     }

@@ -2,6 +2,7 @@
 
 use protocol::ids::UnixMs;
 use protocol::resources::Gpus;
+use protocol::topology::noun;
 use protocol::workload::{Spread, native_kind};
 
 use super::explain::left;
@@ -190,6 +191,25 @@ fn cure(candidate: &Candidate, now: UnixMs) -> Option<String> {
             format!("group {group} requests a share, or {cluster} gets nodes that offer whole GPUs")
         }
         Obstacle::NoSku { group, .. } => format!("{cluster} gets nodes of a model that group {group} accepts"),
+        Obstacle::TooSmall { domains: Some(domains), .. } if !domains.known.is_empty() => {
+            format!(
+                "spec.placement.topology names a level that {cluster} has, or its nodes get labels for {}",
+                domains.level
+            )
+        }
+        Obstacle::TooSmall { domains: Some(domains), .. } => {
+            format!(
+                "spec.placement.topology allows more than one {}, or the gang is made smaller",
+                noun(&domains.level)
+            )
+        }
+        Obstacle::NoRoom { domains: Some(domains), needs, fits, .. } => {
+            let (more, domain) = (needs.saturating_sub(*fits).max(1), noun(&domains.level));
+            match domains.segment {
+                Some(size) => format!("capacity for {size} members becomes free in one {domain} of {cluster}"),
+                None => format!("capacity for {more} more becomes free in the best {domain} of {cluster}"),
+            }
+        }
         Obstacle::TooSmall { group, needs, excluded: Some(excluded), .. } if excluded.cause == OTHER_ZONES => {
             format!("one zone of {cluster} gets nodes for all {needs} members of group {group}, or it requests no EFA")
         }

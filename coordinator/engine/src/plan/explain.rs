@@ -15,7 +15,8 @@ use crate::plan::warnings::permanent_obstacles;
 use crate::queue::SchedulingPass;
 use crate::state::planner_memory::PlannerMemory;
 use crate::state::reasons::{
-    AwaitedEnd, Basis, Explanation, Grouped, ReservationHolder, Reserved, WaitCause, WaitRule, Waiting, state_text,
+    AwaitedEnd, Basis, Explanation, Grouped, Obstacle, ReservationHolder, Reserved, WaitCause, WaitRule, Waiting,
+    state_text,
 };
 use crate::state::{Attempt, DrainEffect, ElasticSize, State, TimelineEntry, TimelineEvent, Workload};
 
@@ -63,6 +64,7 @@ pub fn explain_workload(
             awaited_victims(state, workload, now).filter(|_| !awaits_others(waiting.as_ref())),
             time_left(workload, now),
             time_limit(workload, now),
+            topology_wait(workload, waiting.as_ref(), now),
             restarted(workload),
             workload.explain_refusals(now),
             size(workload, now),
@@ -200,6 +202,16 @@ fn size(workload: &Workload, now: UnixMs) -> Option<String> {
         told.push(format!("{leaving} more are ending"));
     }
     Some(told.join(", "))
+}
+
+/// Says how long a workload still waits for its preferred topology, if that is in its way.
+fn topology_wait(workload: &Workload, waiting: Option<&Waiting>, now: UnixMs) -> Option<String> {
+    let until = workload.insists_on_topology_until().filter(|until| *until > now)?;
+    let mut obstacles = waiting?.candidates.iter().filter_map(|candidate| candidate.obstacle.as_deref());
+    let domain = protocol::topology::noun(workload.spec.placement.topology.prefer.as_ref()?);
+    obstacles
+        .any(|obstacle| matches!(obstacle, Obstacle::NoRoom { domains: Some(_), .. }))
+        .then(|| format!("it waits for a single {domain} for {} more", left(until, now)))
 }
 
 /// Names the waiting workloads whose reserved capacity a backfilled workload uses.

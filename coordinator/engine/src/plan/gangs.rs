@@ -1,12 +1,14 @@
 //! Answers how many gangs of a shape fit now.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use itertools::Itertools;
 use protocol::sku::Sku;
 use serde::{Deserialize, Serialize};
 
 use crate::capacity::{Capacity, ClusterCapacity};
 use crate::placement::clusters::open_nodes;
+use crate::placement::topology::NetworkLevels;
 use crate::state::{Cluster, State};
 
 /// A question for the number of gangs that fit now.
@@ -36,12 +38,29 @@ pub struct GangAnswer {
 /// however many GPUs it has, and all GPUs of a gang are of one model. Nothing fits in clusters that
 /// are lost, closed, or whose capacity is stale, nor on tainted nodes.
 pub fn gangs(state: &State, capacity: &Capacity, question: &GangQuestion) -> GangAnswer {
+    gangs_within(state, capacity, question, None)
+}
+
+/// Returns a sentence with the known levels of topology, unless some cluster has this one.
+pub fn unknown_level(capacity: &Capacity, level: &str) -> Option<String> {
+    let mut known = BTreeSet::new();
+    for nodes in capacity.clusters.values().map(|frame| &frame.nodes) {
+        let levels = NetworkLevels::of(nodes);
+        levels.find(nodes, level).is_unknown().then_some(())?;
+        known.extend(levels.names(nodes).map(str::to_owned));
+    }
+    (!known.is_empty())
+        .then(|| format!("no cluster has the topology level {level:.80?}, only {}", known.iter().join(", ")))
+}
+
+/// Does the same as [`gangs`], for gangs that each need one domain of a level.
+pub fn gangs_within(state: &State, capacity: &Capacity, question: &GangQuestion, level: Option<&str>) -> GangAnswer {
     let capacity = crate::closed_nodes::usable(state, capacity, state.now);
     let mut answer = GangAnswer { fits: BTreeMap::new(), largest: 0 };
     for (name, cluster) in &state.clusters {
         let is_usable = cluster.lost_since.is_none() && cluster.accepts_members();
         let frame = capacity.clusters.get(name).filter(|frame| is_usable && frame.fresh);
-        let nodes = frame.map(|frame| nodes_by_model(state, cluster, frame, question)).unwrap_or_default();
+        let nodes = frame.map(|frame| nodes_by_model(state, cluster, frame, question, level)).unwrap_or_default();
         let gangs: u64 = nodes.values().map(|nodes| nodes / u64::from(question.nodes.max(1))).sum();
         let largest = nodes.values().copied().max().unwrap_or(0);
         answer.fits.insert(name.to_string(), narrow(gangs));
@@ -50,17 +69,20 @@ pub fn gangs(state: &State, capacity: &Capacity, question: &GangQuestion) -> Gan
     answer
 }
 
-/// Returns the number of nodes with that many free GPUs, by model. If the question is for none, all
-/// nodes are together.
+/// Returns the number of nodes with that many free GPUs, by model and domain. If the question is for no GPUs, all
+/// models are together.
 fn nodes_by_model<'a>(
     state: &State,
     cluster: &Cluster,
     frame: &'a ClusterCapacity,
     question: &GangQuestion,
-) -> BTreeMap<Option<&'a Sku>, u64> {
+    level: Option<&str>,
+) -> BTreeMap<(Option<&'a Sku>, u32), u64> {
+    let level = level.map(|name| NetworkLevels::of(&frame.nodes).find(&frame.nodes, name));
     let wanted = u64::from(question.gpus_per_node) * 1000;
     let mut nodes = BTreeMap::new();
-    for (node, free) in open_nodes(state, cluster, frame).filter(|(node, _)| node.taints().is_empty()) {
+    for (row, node, free) in open_nodes(state, cluster, frame).filter(|(_, node, _)| node.taints().is_empty()) {
+        let Some(domain) = level.as_ref().map_or(Some(0), |level| level.of(row)) else { continue };
         let model = node.sku.as_ref();
         let is_wanted = || match &question.sku {
             Some(_) => model == question.sku.as_ref(),
@@ -68,7 +90,7 @@ fn nodes_by_model<'a>(
             None => wanted == 0 || model.is_none_or(Sku::is_whole_gpu),
         };
         if free.sharing.takes(wanted).is_some() && free.devices() * 1000 >= wanted && is_wanted() {
-            *nodes.entry(model.filter(|_| wanted > 0)).or_default() += 1;
+            *nodes.entry((model.filter(|_| wanted > 0), domain)).or_default() += 1;
         }
     }
     nodes

@@ -13,7 +13,7 @@ mod overview;
 mod pools;
 mod schedules;
 mod serving;
-mod stops;
+pub(crate) mod stops;
 mod tasks;
 mod warnings;
 
@@ -32,7 +32,7 @@ pub use crate::placement::plan_cache::PlanCache;
 pub use crate::queue::backlog::{Backlog, QueueReason, QueuedGroup};
 pub use crate::state::planner_memory::{PlannerMemory, RECLAIM_AFTER_MS};
 pub use explain::{explain, explain_workload};
-pub use gangs::{GangAnswer, GangQuestion, gangs};
+pub use gangs::{GangAnswer, GangQuestion, gangs, gangs_within, unknown_level};
 pub use overview::{Allocation, Overview, overview};
 pub use pools::{PoolSummary, pools};
 pub use schedules::describe_schedule;

@@ -28,6 +28,11 @@ pub(super) fn awaited_victims(state: &State, gang: &Workload, now: UnixMs) -> Op
     Some(format!("it waits for its victims to save their work ({names}): {}", remaining(last, now)))
 }
 
+/// Returns true while attempts stop or shrink for a gang.
+pub(crate) fn has_victims(state: &State, gang: &Workload) -> bool {
+    state.clusters.keys().flat_map(|cluster| state.ending_in(cluster)).any(|victim| gives_way_to(victim, gang))
+}
+
 /// Tells how long a stopped attempt may still take to exit.
 pub(super) fn time_left(workload: &Workload, now: UnixMs) -> Option<String> {
     let attempt = workload.live_attempt().filter(|attempt| attempt.stopping.is_some())?;

@@ -20,6 +20,9 @@ pub fn warnings(state: &State, capacity: &Capacity, spec: &WorkloadSpec) -> Vec<
         return warnings;
     }
     let mut warnings = unknown_data(state, spec);
+    warnings.extend(spec.placement.topology.prefer.as_ref().and_then(|level| {
+        Some(format!("{}: it is placed without regard to that preference", super::unknown_level(capacity, level)?))
+    }));
     if let Some(candidates) = permanent_obstacles(state, capacity, spec) {
         let obstacles: Vec<String> = candidates.iter().map(ToString::to_string).collect();
         let obstacles = obstacles.join("; ");
@@ -39,7 +42,8 @@ pub fn quick_warnings(state: &State, capacity: &Capacity, spec: &WorkloadSpec) -
     let (Ok(framework), Ok(requirements)) = (spec.framework(), Requirements::of(state, spec)) else {
         return Some(warnings);
     };
-    surely_fits(state, capacity, &requirements, framework, &spec.gang()).then_some(warnings)
+    let is_certain = spec.placement.topology.prefer.is_none();
+    (is_certain && surely_fits(state, capacity, &requirements, framework, &spec.gang())).then_some(warnings)
 }
 
 /// Returns the obstacle of each cluster if none could hold the gang even if it were empty. Returns
@@ -72,7 +76,10 @@ fn surely_fits(
     framework: Framework,
     gang: &[GroupNeed],
 ) -> bool {
-    if requirements.spec.placement.max_cost_per_hour.is_some() || needs_one_zone(gang) {
+    if requirements.spec.placement.max_cost_per_hour.is_some()
+        || needs_one_zone(gang)
+        || gang.iter().any(GroupNeed::requires_domains)
+    {
         return false;
     }
     state.clusters.iter().any(|(name, cluster)| {

@@ -17,7 +17,7 @@ use protocol::ids::{NodeName, Term, Zone};
 use protocol::placement::{add, all_members, members, on_node};
 use protocol::pool::Amounts;
 use protocol::sku::Sku;
-use protocol::workload::{GroupNeed, Preemptible, Spread};
+use protocol::workload::{GroupNeed, Preemptible, Spread, TopologyNeed, confined_groups};
 
 use super::SchedulingPass;
 use super::fleet_usage::is_usable;
@@ -25,7 +25,7 @@ use super::reservations::ReservationAccess;
 use crate::commands::Growth;
 use crate::placement::architecture::keep_architecture;
 use crate::placement::clusters::{ModelOrder, TargetCluster};
-use crate::placement::evaluation::{Constraints, allocate, best_placement, placement};
+use crate::placement::evaluation::{Constraints, allocate, best_placement, placements};
 use crate::placement::free_capacity::{AVOIDED, ReservationId};
 use crate::placement::gpu_taints::keep_off_gpu_nodes;
 use crate::placement::price::cost_per_hour;
@@ -141,6 +141,7 @@ impl<'a> SchedulingPass<'a> {
                 spread: Spread::None,
                 zones: spec.placement.zones.clone(),
                 constraints: spec.constraints_of(&group.group),
+                topology: None,
             };
             self.place_member(growing, need, admission)
         })
@@ -187,6 +188,7 @@ impl<'a> SchedulingPass<'a> {
                 Arc::make_mut(need.constraints.get_or_insert_default()).has_equal_models = true;
             }
         }
+        need.topology = topology_beside(target, workload, &need, all);
         keep_off_gpu_nodes(target, workload, std::slice::from_mut(&mut need));
         let gang = std::slice::from_ref(&need);
         let is_apart = workload.spec.placement.spread == Spread::Nodes;
@@ -201,7 +203,7 @@ impl<'a> SchedulingPass<'a> {
         let found = best_placement(target, &target.scorer(&self.placer.waste_model), gang, &shapes, &constraints);
         closed.into_iter().for_each(|(row, reserved)| target.free_capacity.reserve_for(row, reserved));
         let found = found?;
-        let member = placement(target, &need, found.assignments.first()?);
+        let member = placements(target, gang, &found.assignments).pop()?;
         allocate(target, Some(workload), gang, &found.assignments);
         self.ledger.allocate(&workload.pool, &holds([&member]), admission.preemptible);
         Some(member)
@@ -211,6 +213,25 @@ impl<'a> SchedulingPass<'a> {
 /// Returns a group on a model, before it has nodes.
 fn one_of(need: &GroupNeed, sku: Option<&Sku>) -> GroupPlacement {
     GroupPlacement { group: need.name.clone(), each: need.each, sku: sku.cloned(), nodes: vec![] }
+}
+
+/// Returns the topology of a new member: it stays in a required domain of the others, and prefers any of theirs.
+fn topology_beside(
+    target: &TargetCluster<'_>,
+    workload: &Workload,
+    need: &GroupNeed,
+    all: &[GroupPlacement],
+) -> Option<Arc<TopologyNeed>> {
+    let own = workload.spec.placement.topology.need();
+    if own.is_none() && (target.levels().is_empty() || need.each.gpu_milli == 0) {
+        return None;
+    }
+    let is_confined = confined_groups(&workload.spec.gang());
+    let is_peer = |group: &&GroupPlacement| {
+        is_confined(&GroupNeed { name: group.group.clone(), each: group.each, ..need.clone() })
+    };
+    let beside = all.iter().filter(is_peer).flat_map(|group| &group.nodes).map(|share| share.node.clone()).collect();
+    is_confined(need).then(|| Arc::new(TopologyNeed { beside, ..own.unwrap_or_default() }))
 }
 
 /// Keeps a new member on the architecture of the others, and in their zone: as a requirement if they use EFA, else

@@ -1,6 +1,7 @@
 //! A queued workload with everything that decides where it may go.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use protocol::ids::{ClusterName, WorkloadName};
 use protocol::pool::Amounts;
@@ -34,8 +35,8 @@ pub(super) struct PlacementRequest<'a> {
     pub(super) companion: Option<(WorkloadName, ClusterName)>,
     /// Where it failed recently, and the nodes that are quarantined for its tenant.
     pub(super) avoids: AvoidedPlaces,
-    /// False if the rest of its class may fit where it does not: it avoids places because of its own failures, or
-    /// the anti-affinities of other pods select it.
+    /// False if the rest of its class may fit where it does not: it avoids places because of its own failures,
+    /// the anti-affinities of other pods select it, or it still waits for its preferred topology.
     pub(super) is_typical: bool,
     pub(super) admission: AdmissionRequest,
     /// The reserved nodes that it may use without any condition.
@@ -51,7 +52,7 @@ impl PlacementRequest<'_> {
 
     /// Returns true if the bounds of `room` are exact for its gang.
     pub(super) fn is_plain(&self) -> bool {
-        matches!(&self.gang[..], [group] if group.constraints.is_none())
+        matches!(&self.gang[..], [group] if group.constraints.is_none() && !group.requires_domains())
             && self.workload.spec.placement.max_cost_per_hour.is_none()
     }
 
@@ -117,7 +118,7 @@ impl<'a> SchedulingPass<'a> {
         self.quarantines.add_to(&mut avoids, workload);
         let position = QueueKey::of(workload);
         let end = self.reservations.expected_end(self.context, workload);
-        Ok(PlacementRequest {
+        Ok(self.insisting(PlacementRequest {
             workload,
             entry,
             position,
@@ -136,7 +137,30 @@ impl<'a> SchedulingPass<'a> {
                 borrows: false,
             },
             access: self.reservations.access(self.leads_pool(class, position).then_some(&class.pool), end),
-        })
+        }))
+    }
+
+    /// Makes the preferred level of a gang's topology a requirement while it waits for that, unless no domain could
+    /// ever hold it.
+    fn insisting(&mut self, request: PlacementRequest<'a>) -> PlacementRequest<'a> {
+        let Some(until) = request.workload.insists_on_topology_until() else { return request };
+        let is_over = until <= self.context.now;
+        // If it started elsewhere now, its victims would have stopped for nothing.
+        if is_over && !crate::plan::stops::has_victims(self.context.state, request.workload) {
+            return request;
+        }
+        let mut gang = request.gang.to_vec();
+        for need in gang.iter_mut().filter_map(|group| group.topology.as_mut()).map(Arc::make_mut) {
+            need.whole.extend(need.prefer.clone());
+        }
+        let companion = request.companion.as_ref().map(|(_, cluster)| cluster);
+        if !fits_elsewhere(&mut self.placer.targets, &request.requirements, request.framework, &gang, companion) {
+            return request;
+        }
+        if !is_over {
+            self.plan_again_at(until);
+        }
+        PlacementRequest { gang: gang.into(), is_typical: false, ..request }
     }
 
     /// Returns the request of a workload if it is ready to be placed.

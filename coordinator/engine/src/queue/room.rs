@@ -1,6 +1,6 @@
 //! An upper bound on the gangs that fit into some view of the fleet's capacity. It is worked out once for a family of
 //! classes, and then rejects a gang in a few comparisons. Only the gang's main group counts, and reservations and pod
-//! rules are ignored.
+//! rules are ignored. A gang that requires a network domain has a bound for each.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,6 +17,7 @@ use crate::placement::free_resources::FreeResources;
 use crate::placement::obstacles::unmet_requirement;
 use crate::placement::profiles::ProfileRanks;
 use crate::placement::requirements::Requirements;
+use crate::placement::topology::TopologyChoice;
 use crate::state::{EquivalenceClass, Family, QueueKey, State};
 
 /// How many nodes a plan matches against selectors for its bounds. After that, all nodes count.
@@ -46,8 +47,8 @@ impl View<'_, '_> {
     }
 }
 
-/// The nodes of one cluster and GPU model that have room for a member.
-struct Segment {
+/// The nodes of one cluster, GPU model and required domain that have room for a member.
+struct Area {
     cluster: usize,
     spread: Spread,
     /// How many members they hold if these need no cpu or memory.
@@ -59,7 +60,33 @@ struct Segment {
     nodes: Vec<(FreeResources, u64)>,
 }
 
-impl Segment {
+impl Area {
+    fn new(cluster: usize, shape: &GroupShape) -> Self {
+        Self {
+            cluster,
+            spread: shape.spread,
+            members: 0,
+            largest: Resources::ZERO,
+            total: Resources::ZERO,
+            nodes: vec![],
+        }
+    }
+
+    /// Adds nodes with this free on each. Returns the members that they hold.
+    fn add(&mut self, each: &Resources, free: &FreeResources, nodes: u64) -> u64 {
+        let members = self.spread.most(free.members(each)).saturating_mul(nodes);
+        if members > 0 {
+            self.members = self.members.saturating_add(members);
+            self.largest += free.all.saturating_sub(&self.largest);
+            self.total += free.all.times(nodes);
+            match self.nodes.last_mut() {
+                Some((last, count)) if last == free => *count += nodes,
+                _ => self.nodes.push((free.clone(), nodes)),
+            }
+        }
+        members
+    }
+
     fn may_hold(&self, each: &Resources, count: u64) -> bool {
         let mut found = 0u64;
         let suffices = |(free, nodes): &(FreeResources, u64)| {
@@ -75,13 +102,13 @@ impl Segment {
 
 /// The room for one family in one view.
 #[derive(Default)]
-pub(super) struct Room(Vec<Segment>);
+pub(super) struct Room(Vec<Area>);
 
 impl Room {
     /// Returns the indices of the clusters that may hold a gang. One may be repeated.
     pub(super) fn clusters(&self, class: &EquivalenceClass) -> impl Iterator<Item = usize> + use<'_> {
         let (each, count) = class.main;
-        self.0.iter().filter(move |segment| segment.may_hold(&each, count.into())).map(|segment| segment.cluster)
+        self.0.iter().filter(move |area| area.may_hold(&each, count.into())).map(|area| area.cluster)
     }
 
     pub(super) fn may_hold(&self, class: &EquivalenceClass) -> bool {
@@ -89,29 +116,53 @@ impl Room {
     }
 
     fn add_cluster(&mut self, cluster: usize, shape: &GroupShape, capacity: &FreeCapacity, matched: &mut u64) {
+        let required = shape.topology.as_deref().filter(|topology| topology.is_required());
         let mut add = |classes: &mut dyn Iterator<Item = (&NodeClass, u64)>| {
-            let none = Resources::ZERO;
-            let mut segment =
-                Segment { cluster, spread: shape.spread, members: 0, largest: none, total: none, nodes: vec![] };
-            for (class, mut nodes) in classes.filter(|(class, _)| shape.profiles.accept(class.profile)) {
+            let classes = classes.filter(|(class, _)| shape.profiles.accept(class.profile));
+            if let Some(topology) = required {
+                let rows = classes.flat_map(|(class, _)| capacity.nodes(class));
+                return self.add_domains(cluster, shape, topology, rows.map(|row| (row, capacity.on_node(row))));
+            }
+            let mut area = Area::new(cluster, shape);
+            for (class, mut nodes) in classes {
                 if shape.filters.is_some() && *matched < MAX_MATCHED {
                     *matched += nodes;
                     nodes = capacity.nodes(class).filter(|row| shape.admitted_by_filters(*row) > 0).count() as u64;
                 }
-                let free = class.free();
-                let members = shape.spread.most(free.members(&shape.each)).saturating_mul(nodes);
-                if members > 0 {
-                    segment.members = segment.members.saturating_add(members);
-                    segment.largest += free.all.saturating_sub(&segment.largest);
-                    segment.total += free.all.times(nodes);
-                    segment.nodes.push((free.clone(), nodes));
-                }
+                area.add(&shape.each, class.free(), nodes);
             }
-            self.0.extend((segment.members > 0).then_some(segment));
+            self.0.extend((area.members > 0).then_some(area));
         };
         match shape.each.gpu_milli {
             0 => add(&mut capacity.classes()),
             least => shape.models().for_each(|model| add(&mut capacity.of_model(Some(model), least))),
+        }
+    }
+
+    fn add_domains<'c>(
+        &mut self,
+        cluster: usize,
+        shape: &GroupShape,
+        topology: &TopologyChoice,
+        nodes: impl Iterator<Item = (u32, &'c FreeResources)>,
+    ) {
+        // Each has the members in the domains of the topology's own segments.
+        type ByDomain<T> = BTreeMap<Option<u32>, T>;
+        let mut domains: ByDomain<(Area, ByDomain<u64>)> = BTreeMap::new();
+        for (row, free) in nodes.filter(|(row, _)| topology.admits(*row)) {
+            let domain = domains.entry(topology.whole().and_then(|level| level.of(row)));
+            let (area, within) = domain.or_insert_with(|| (Area::new(cluster, shape), BTreeMap::new()));
+            let members = area.add(&shape.each, free, 1);
+            if let Some((_, level)) = topology.segment() {
+                let sum = within.entry(level.of(row)).or_default();
+                *sum = sum.saturating_add(members);
+            }
+        }
+        for (mut area, within) in domains.into_values() {
+            if let Some((size, _)) = topology.segment() {
+                area.members = within.values().map(|members| members / size * size).fold(0, u64::saturating_add);
+            }
+            self.0.extend((area.members > 0).then_some(area));
         }
     }
 }

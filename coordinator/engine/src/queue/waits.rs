@@ -134,6 +134,10 @@ impl<'a> SchedulingPass<'a> {
         let shortfall = match self.allowed_models(request, request.admission) {
             Ok(allowed) => return self.lack_of_room(request, &allowed),
             Err(shortfall) if shortfall.bound != QuotaBound::Entitlement => return WaitCause::Quota(shortfall).into(),
+            // Its pool is entitled to nothing for a gang that no cluster could hold, so that is not the cause.
+            Err(_) if self.unplaceable.contains(&ClassId::of(request.class)) && !self.could_ever_fit(request) => {
+                return self.lack_of_room(request, &any_model());
+            }
             Err(shortfall) => shortfall,
         };
         let may_bypass =

@@ -63,6 +63,12 @@ impl Workload {
         }
     }
 
+    /// Returns the time until which its preferred topology counts as required.
+    pub(crate) fn insists_on_topology_until(&self) -> Option<UnixMs> {
+        let wait = self.spec.placement.topology.wait_for?;
+        Some(self.queued_since().max(self.hold_changed_at().unwrap_or_default()).plus(wait.0))
+    }
+
     /// Returns when it was last held or released, or `None` if it was never held.
     pub fn hold_changed_at(&self) -> Option<UnixMs> {
         let changed_at = self.clock.as_ref().and_then(|clock| clock.hold_changed_at);

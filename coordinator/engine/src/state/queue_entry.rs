@@ -82,6 +82,7 @@ struct ClusterRequirements {
     secrets: bool,
     tokens: bool,
     manifests: bool,
+    compute_domains: bool,
     features: Features,
 }
 
@@ -137,6 +138,7 @@ impl Family {
                 secrets: !spec.secrets.is_empty(),
                 tokens: !spec.tokens.is_empty(),
                 manifests: spec.needs_operator(),
+                compute_domains: spec.has_compute_domain(),
                 features: spec.features(),
             },
             kind: spec.defined_kind().map(|kind| kind.resource()),

@@ -145,7 +145,7 @@ pub fn companion_problems(object: &Value) -> Vec<SpecError> {
     let mut errors = Errors::default();
     match object["kind"].as_str() {
         _ if !is_checked(object) => {}
-        Some("TrainingRuntime") => {}
+        Some("TrainingRuntime" | "ComputeDomain") => {}
         Some("ConfigMap") => schema::check::<ConfigMap>(object, "", "", true, &mut errors),
         Some("ResourceClaimTemplate") => schema::check::<ResourceClaimTemplate>(object, "", "", true, &mut errors),
         _ => schema::check::<Service>(object, "", "", true, &mut errors),

@@ -74,10 +74,23 @@ const KEYS: Table = Table {
         changed("ray.io/ft-enabled", |field| field.value == "true", LOST_HEAD),
         changed("ray.io/disable-provisioned-head-restart", |field| field.value != "true", LOST_HEAD),
         changed(
-            "kueue.x-k8s.io/podset-* kai.scheduler/topology* run.ai/topology* volcano.sh/network-topology*",
+            "kueue.x-k8s.io/podset-required-topology kueue.x-k8s.io/podset-preferred-topology \
+             kueue.x-k8s.io/podset-slice-required-topology kueue.x-k8s.io/podset-slice-size \
+             kai.scheduler/topology-required-placement kai.scheduler/topology-preferred-placement \
+             kai.scheduler/segment-topology-required-placement kai.scheduler/segment-size",
+            |field| !field.path.contains("annotations") || field.path.starts_with("spec.driver"),
+            "it sets the topology only as an annotation of the object, or of its workers' pods: move it there",
+        ),
+        honoured(
+            "kueue.x-k8s.io/podset-group-name kueue.x-k8s.io/podset-unconstrained-topology kai.scheduler/topology",
+            "not needed: all members with GPUs share one topology, and levels come from the labels of nodes",
+        ),
+        changed(
+            "kueue.x-k8s.io/podset-* kai.scheduler/topology* kai.scheduler/segment-* run.ai/topology* \
+             volcano.sh/network-topology*",
             is_set,
-            "Tidewater places the pods without this topology: write a required podAffinity that selects them, \
-             with the node label as its topologyKey",
+            "Tidewater places the pods without this topology: put the object into a Workload, and set \
+             spec.placement.topology",
         ),
         changed(
             "kai.scheduler/queue runai/queue *volcano.sh/queue-name yunikorn.apache.org/queue",

@@ -97,6 +97,9 @@ pub enum Criterion {
     /// The number of zones beyond the first.
     #[n(14, level = 7)]
     MoreZones,
+    /// The number of network domains beyond the fewest that could hold the gang.
+    #[n(15, level = 7)]
+    ExtraDomains,
 }
 
 impl Criterion {
@@ -107,6 +110,7 @@ impl Criterion {
             Self::Region => ("region", ""),
             Self::Zone => ("zone", ""),
             Self::MoreZones => ("more-zones", ""),
+            Self::ExtraDomains => ("extra-domains", ""),
             Self::Model => ("model", ""),
             Self::CpuOnGpuNodes => ("cpu-on-gpu-nodes", "members"),
             Self::BesideFaults => ("beside-faults", "members"),

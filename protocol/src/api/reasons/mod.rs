@@ -3,6 +3,7 @@
 
 mod candidate;
 mod compact_score;
+mod domains;
 mod grouped;
 mod scales;
 mod text;
@@ -24,6 +25,7 @@ use crate::workload::{Feature, Framework, Spread};
 
 pub use candidate::{Candidate, ScoreTerm};
 pub use compact_score::Criterion;
+pub use domains::DomainShortage;
 pub use grouped::Grouped;
 pub use scales::{CLAIM_DIVISOR, FRAGMENT_DIVISOR, data_step};
 pub use text::{largest_share, members, state_text};
@@ -145,6 +147,10 @@ pub enum Obstacle {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         #[n(5, default, level = 3)]
         excluded: Option<ExcludedNodes>,
+        /// Set if the topology is in the way. The numbers then count all members that it concerns, in the best domain.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[n(6, default, level = 7)]
+        domains: Option<Box<DomainShortage>>,
     },
     /// The cluster has not enough free capacity for the gang now.
     NoRoom {
@@ -183,6 +189,10 @@ pub enum Obstacle {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         #[n(13, default, level = 3)]
         excluded: Option<ExcludedNodes>,
+        /// Set if the topology is in the way. The numbers then count all members that it concerns, in the best domain.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[n(14, default, level = 7)]
+        domains: Option<Box<DomainShortage>>,
     },
     /// The gang would cost more per hour there than the workload allows, even on the cheapest
     /// models that it accepts.

@@ -100,7 +100,11 @@ impl fmt::Display for Obstacle {
             Obstacle::NoSku { group, accepted } => {
                 write!(f, "has no {}, which group {group} needs", list(accepted, " or "))
             }
-            Obstacle::TooSmall { group, needs, holds, spread, zones, excluded } => {
+            Obstacle::TooSmall { needs, holds, domains: Some(domains), .. } => {
+                let even = if domains.known.is_empty() { "too small, even empty: it " } else { "" };
+                write!(f, "{even}{}", domains.text(*needs, *holds))
+            }
+            Obstacle::TooSmall { group, needs, holds, spread, zones, excluded, domains: None } => {
                 let (members, apart, within) = (members(*needs), apart(*spread), within(zones));
                 write!(
                     f,
@@ -123,9 +127,13 @@ impl fmt::Display for Obstacle {
                 on_avoided,
                 avoided,
                 excluded,
+                domains,
             } => {
                 let (amount, apart, within) = (amount(each, sku.as_ref()), apart(*spread), within(zones));
-                write!(f, "group {group} needs {needs} x {amount}{apart}{within}; {fits} fit")?;
+                match domains {
+                    Some(domains) => domains.text(*needs, *fits).fmt(f)?,
+                    None => write!(f, "group {group} needs {needs} x {amount}{apart}{within}; {fits} fit")?,
+                }
                 let held = [
                     (held_by_ghosts, "blocked by ghost GPUs"),
                     (held_by_sick, "blocked by sick GPUs"),

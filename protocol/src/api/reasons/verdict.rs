@@ -9,7 +9,7 @@ use crate::resources::DataSize;
 const UNKNOWN: i64 = i64::MAX;
 
 /// The criteria in the order in which the planner compares them. The kinds of waste count as their weighted sum.
-const ORDER: [Criterion; 15] = [
+const ORDER: [Criterion; 16] = [
     Criterion::Cluster,
     Criterion::DataElsewhere,
     Criterion::Region,
@@ -17,6 +17,7 @@ const ORDER: [Criterion; 15] = [
     Criterion::MoreZones,
     Criterion::Model,
     Criterion::CpuOnGpuNodes,
+    Criterion::ExtraDomains,
     Criterion::BesideFaults,
     Criterion::Wasted,
     Criterion::Cost,
@@ -111,6 +112,7 @@ impl Comparison<'_> {
             }
             Criterion::Model => format!("on a {preferred} GPU model"),
             Criterion::CpuOnGpuNodes => format!("{fewer} CPU-only members on GPU nodes: {own} against {other}"),
+            Criterion::ExtraDomains => format!("spans {fewer} extra network domains: {own} against {other}"),
             Criterion::BesideFaults => format!("{fewer} members beside sick or ghost GPUs: {own} against {other}"),
             Criterion::Wasted => format!("wastes {less} GPU capacity{}", self.main_waste()),
             Criterion::Cost if own == UNKNOWN => format!("has no known price, against {}", price(other)),

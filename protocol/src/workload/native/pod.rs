@@ -100,7 +100,16 @@ pub(super) fn need(
     }
     let each = Resources { cpu_milli: takes.cpu_milli, memory_mib: takes.memory_mib, gpu_milli };
     let constraints = (constraints != PodConstraints::default()).then(|| Arc::new(constraints));
-    Some(GroupNeed { name, count, each, skus, spread: Spread::default(), zones: Default::default(), constraints })
+    Some(GroupNeed {
+        topology: None,
+        name,
+        count,
+        each,
+        skus,
+        spread: Spread::default(),
+        zones: Default::default(),
+        constraints,
+    })
 }
 
 /// Reads the requests of init containers. The boolean is true for sidecars, which keep running.

@@ -6,9 +6,9 @@ use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
 use super::cluster::{is_refused, is_terminating};
-use super::filters;
 use super::objects::{FABRIC, Gang, ZONE, labels, name_of, node, object};
 use super::scenario::{Scenario, attempts};
+use super::{filters, topology};
 use crate::TestResult;
 use crate::api::text;
 use crate::environment::{TIMEOUT, TestEnvironment, wait_for};
@@ -23,7 +23,11 @@ const PINNED: &[Case] = &[
     ("unplanned rule", unplanned_rule),
     ("moved member", moved_member),
 ];
-const UNPINNED: &[Case] = &[("stray pod", stray_pod), ("stray pod with a priority class", stray_priority_class)];
+const UNPINNED: &[Case] = &[
+    ("stray pod", stray_pod),
+    ("stray pod with a priority class", stray_priority_class),
+    ("compute domain", topology::compute_domain),
+];
 const WITHDRAWN_WITHIN: Duration = Duration::from_secs(15);
 
 /// Runs all cases, and reports all that fail.
@@ -33,7 +37,8 @@ pub fn all(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
         let quota = json!({"spec": {"resources": {"gpu": {"reservation": 8}}}});
         let pool = object("tidewater.dev/v1", "ResourcePool", "firm", quota);
         scene.api.post("/apis/tidewater.dev/v1/resourcepools", &pool)?;
-        let mut failures = run(scene, "pinned", &[filters::CASES, PINNED].concat())?;
+        let mut failures = run(scene, "pinned", &[filters::CASES, PINNED, topology::CASES].concat())?;
+        topology::install_compute_domains(scene)?;
         scene.restart_agent(&["--pin", "preferred"])?;
         failures.extend(run(scene, "loose", UNPINNED)?);
         ensure!(failures.is_empty(), "these cases failed: {}", failures.join(", "));

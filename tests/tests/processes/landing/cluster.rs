@@ -22,7 +22,9 @@ impl Cluster {
         let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
         let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, kind));
         match kind {
-            "Pod" | "PersistentVolumeClaim" => Api::namespaced_with(self.client.clone(), "default", &resource),
+            "Pod" | "PersistentVolumeClaim" | "ComputeDomain" | "ResourceClaimTemplate" => {
+                Api::namespaced_with(self.client.clone(), "default", &resource)
+            }
             _ => Api::all_with(self.client.clone(), &resource),
         }
     }
@@ -35,7 +37,11 @@ impl Cluster {
 
     /// Lists the objects of a core kind that match a label selector.
     pub fn list(&self, kind: &str, selector: &str) -> anyhow::Result<Vec<Value>> {
-        let list = self.runtime.block_on(self.api("v1", kind).list(&ListParams::default().labels(selector)))?;
+        self.list_of("v1", kind, selector)
+    }
+
+    pub fn list_of(&self, api_version: &str, kind: &str, selector: &str) -> anyhow::Result<Vec<Value>> {
+        let list = self.runtime.block_on(self.api(api_version, kind).list(&ListParams::default().labels(selector)))?;
         Ok(list.items.iter().map(|item| json!(item)).collect())
     }
 

@@ -10,4 +10,5 @@ pub mod objects;
 pub mod random;
 mod scenario;
 mod spread;
+mod topology;
 mod watch;

@@ -73,7 +73,7 @@ impl<'a> Scenario<'a> {
         self.federation.agent(0)?.line("ready: ").map(drop)
     }
 
-    fn tidewater(&self, arguments: &[&str]) -> anyhow::Result<String> {
+    pub fn tidewater(&self, arguments: &[&str]) -> anyhow::Result<String> {
         Ok(self.test_env.run(&[&["--server", &self.api.places()[0]], arguments].concat())?.with_code(0)?.out)
     }
 

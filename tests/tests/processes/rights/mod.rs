@@ -5,6 +5,7 @@
 //! kwok simulates the nodes, and this test the operators of Ray and Spark. Some requests (`get`)
 //! are only necessary after a restart, so the agent is killed while all workloads run.
 
+mod fabric;
 mod kinds;
 
 use std::collections::BTreeSet;
@@ -133,7 +134,8 @@ pub fn finds_faults(_: &TestEnvironment) -> anyhow::Result<TestResult> {
 /// An agent with the rights of `deploy/agent/access` needs all of them, and no more.
 pub fn all_and_no_more(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     let binaries = programs(&[Settings::with_fake_nodes("").tools(), vec![Tool::Kubectl]].concat())?;
-    let definitions = [binaries.operators_resources()?, kinds::crds().into()].concat();
+    let definitions =
+        [binaries.operators_resources()?, kinds::crds().into(), vec![crate::compute_domains::crd()]].concat();
     let runtime = runtime()?;
     let settings = Settings { audit: Audit::Everything, ..Settings::with_fake_nodes(test_env.path("plane")) };
     let plane = runtime.block_on(async {
@@ -167,6 +169,7 @@ pub fn all_and_no_more(test_env: &TestEnvironment) -> anyhow::Result<TestResult>
     let user = Kubectl::at(test_env, &binaries, &scene.api.places()[0])?;
     scene.begin(&user)?;
     scene.begin_kinds(&user)?;
+    scene.begin_fabric()?;
     scene.begin_claimed()?;
     federation.kill_agent(0);
     federation.start_agent(0)?;
@@ -175,6 +178,7 @@ pub fn all_and_no_more(test_env: &TestEnvironment) -> anyhow::Result<TestResult>
     }
     // Secrets with tokens are updated without a previous read.
     scene.until_used("update", "secrets")?;
+    scene.end_fabric()?;
     scene.end_kinds(&user)?;
     scene.end()?;
     node.terminate()?;

@@ -23,6 +23,8 @@ pub(in crate::runtime::kubernetes) struct ObjectScope {
     pub root: Option<Kind>,
     /// True if it has a training runtime.
     pub has_runtime: bool,
+    /// True if it has a ComputeDomain.
+    pub has_compute_domain: bool,
 }
 
 impl ObjectScope {
@@ -41,6 +43,7 @@ impl ObjectScope {
             has_companions: !order.spec.objects.is_empty(),
             root: kind.map(|kind| Kind::named(&kind.names())),
             has_runtime: kind.is_some_and(|kind| kind.hook == Some(Hook::TrainJob)),
+            has_compute_domain: order.spec.has_compute_domain(),
         }
     }
 
@@ -72,6 +75,7 @@ impl ObjectScope {
             .filter(|root| *root != Kind::Pod)
             .into_iter()
             .chain(self.has_runtime.then_some(Kind::TrainingRuntime));
-        own.chain(kinds.iter().chain(of_claims).copied()).collect()
+        let domain = self.has_compute_domain.then_some(Kind::ComputeDomain);
+        own.chain(kinds.iter().chain(of_claims).copied()).chain(domain).collect()
     }
 }

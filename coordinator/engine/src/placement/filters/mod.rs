@@ -21,15 +21,17 @@ mod tally;
 use std::sync::Arc;
 
 use protocol::kubernetes::{ObjectFacts, ObjectUse, PodConstraints};
+use protocol::resources::Resources;
 
 pub(crate) use cluster::ClusterPods;
 pub(super) use gang_search::fit;
 pub(crate) use gang_search::{fits_on, placing_order};
 pub(super) use group_search::{assign, excluded_nodes};
-pub(crate) use node::members_on_empty;
+pub(crate) use node::{label_of, members_on_empty};
 pub(super) use occupancy::{Occupancy, Present};
 pub(crate) use pods::{Members, PodIdentity};
 
+use super::free_capacity::FreeCapacity;
 use crate::capacity::Nodes;
 
 /// The filters of one group in one cluster.
@@ -52,6 +54,15 @@ impl GroupFilters {
     /// Returns true if pods on other nodes than its own can keep it waiting.
     pub(crate) fn spans_nodes(&self) -> bool {
         !self.rules.is_empty()
+    }
+
+    /// Returns how many members a node adds to the room of its network domain. Of the rules that span nodes, only
+    /// the one that keeps members apart counts.
+    pub(super) fn room_in_domain(&self, capacity: &FreeCapacity, row: u32, each: &Resources) -> u64 {
+        let keeps_apart =
+            |rule: &domains::DomainRule| rule.counts_self && matches!(rule.demand, domains::Demand::AntiAffinity(_));
+        let room = self.room(row, capacity.on_node(row), each, capacity.occupancy()).unwrap_or(0);
+        if self.rules.iter().any(keeps_apart) { room.min(1) } else { room }
     }
 }
 

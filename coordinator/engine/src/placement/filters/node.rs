@@ -64,6 +64,11 @@ impl<'n> NodeView<'n> {
     }
 }
 
+/// Returns the value of any label of a node.
+pub(crate) fn label_of<'n>(nodes: &'n Nodes, node: &'n NodeCapacity, key: &str) -> Option<&'n str> {
+    NodeView::of(nodes, node).label(key)
+}
+
 /// Returns how many pods an empty node admits by their selectors and counted resources.
 pub(crate) fn members_on_empty(pod: &PodConstraints, nodes: &Nodes, node: &NodeCapacity) -> u64 {
     let node = NodeView::of(nodes, node);

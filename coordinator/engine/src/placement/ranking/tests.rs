@@ -49,6 +49,7 @@ fn group() -> impl Strategy<Value = GroupShape> {
         spread: if apart { Spread::Nodes } else { Spread::None },
         profiles: Default::default(),
         zones: None,
+        topology: None,
         filters: None,
     })
 }

@@ -133,8 +133,7 @@ mod tests {
                     skus: if picky { vec![t4.clone()] } else { vec![] },
                     spread: Spread::None,
                     zones: Default::default(),
-    constraints: None,
-                };
+    constraints: None, topology: None };
                 let mut mix = DemandMix::default();
                 mix.add_gang(&asked.into_iter().map(need).collect::<Vec<_>>());
                 let value = WasteModel::new(&mix, &BTreeMap::from([(l4, 100_000), (t4.clone(), 100_000)]));

@@ -241,6 +241,7 @@ mod tests {
             spread: Spread::None,
             zones: Default::default(),
             constraints: None,
+            topology: None,
         }
     }
 

@@ -4,11 +4,13 @@
 //! |---|---|
 //! | `candidates` | what could be preempted, and the cost of each loss |
 //! | `scope` | which of that one gang may take, in which order |
+//! | `domains` | the network domains in which a gang that requires some should search |
 //! | `selection` | a set of victims that the rights to preempt allow together |
 //! | `trial` | the capacity that such a set frees |
 //! | `search` | the greedy search over nodes |
 
 mod candidates;
+mod domains;
 mod scope;
 mod search;
 mod selection;

@@ -13,12 +13,13 @@ use protocol::workload::GroupNeed;
 use smallvec::SmallVec;
 
 use super::candidates::{Cost, Kind};
+use super::domains;
 use super::scope::{Offer, Offers, Scope, Tier};
 use super::selection::{Pick, Selection};
 use super::trial::{Trial, freed_by};
 use crate::level::Level;
 use crate::placement::clusters::{ModelOrder, TargetCluster};
-use crate::placement::fit::{GroupAssignment, packing_order};
+use crate::placement::fit::{GroupAssignment, GroupShape, packing_order};
 use crate::queue::candidates::would_hold;
 use crate::queue::reservations::ReservationAccess;
 use crate::queue::survey::Survey;
@@ -28,6 +29,8 @@ use crate::state::{Attempt, TimelineEvent, Workload};
 
 /// How many nodes beyond the size of a group are compared at a time: those of the cheapest candidates.
 const SAMPLED_NODES: usize = 64;
+/// How many network domains with enough victims are compared.
+const COMPARED_DOMAINS: usize = 3;
 
 /// A search for one form of a gang in one cluster.
 pub(in crate::queue) struct Query<'q, 'a> {
@@ -66,7 +69,7 @@ impl VictimSet<'_> {
 }
 
 /// The reason why a search found nothing.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::queue) enum Failure {
     Capacity,
     /// Victims in clusters that were not surveyed might help.
@@ -110,6 +113,28 @@ impl<'a> Query<'_, 'a> {
         let mut survey = surveys.remove(&self.cluster).ok_or(Failure::Capacity)?;
         let offers = self.offers(&survey, work);
         let shapes = self.target.shapes(self.gang, ModelOrder::InOrder, Some(self.rights.by));
+        if self.scope.is_some() && self.gang.iter().any(GroupNeed::requires_domains) {
+            *work += self.target.nodes().len() / 8;
+        }
+        let mut failure = Failure::Capacity;
+        let forms = domains::forms(shapes, &survey, &offers, self.access, self.target);
+        let sets = forms.iter().filter_map(|shapes| {
+            let found = self.search((&mut survey, surveys), &offers, shapes, work);
+            found.inspect_err(|own| failure = failure.max(*own)).ok()
+        });
+        let best = sets.take(COMPARED_DOMAINS).min_by_key(VictimSet::loss);
+        surveys.insert(self.cluster, survey);
+        best.ok_or(failure)
+    }
+
+    /// Tries one strategy after the other. `others` are the surveys of the other clusters.
+    fn search(
+        &self,
+        (survey, others): (&mut Survey<'a>, &BTreeMap<usize, Survey<'a>>),
+        offers: &Offers,
+        shapes: &[GroupShape],
+        work: &mut usize,
+    ) -> Result<VictimSet<'a>, Failure> {
         let mut found = Err(Failure::Capacity);
         let mut was_hindered = false;
         for strategy in
@@ -123,11 +148,10 @@ impl<'a> Query<'_, 'a> {
             if !is_useful || !matches!(found, Err(Failure::Capacity)) {
                 continue;
             }
-            let trial = Trial::new(&mut survey, self.target, &shapes, self.access);
-            let mut search =
-                Search { query: self, offers: &offers, strategy, trial, selection: Selection::new(self.rights) };
+            let trial = Trial::new(survey, self.target, shapes, self.access);
+            let mut search = Search { query: self, offers, strategy, trial, selection: Selection::new(self.rights) };
             search.selection.merges_members = strategy == Strategy::LargestVictims;
-            let assignments = search.run(surveys);
+            let assignments = search.run(others);
             *work += search.trial.work;
             was_hindered |= search.selection.was_hindered || assignments.is_ok();
             found = assignments.and_then(|assignments| {
@@ -135,7 +159,6 @@ impl<'a> Query<'_, 'a> {
                 Ok(VictimSet { cluster: self.cluster, victims, assignments })
             });
         }
-        surveys.insert(self.cluster, survey);
         found
     }
 

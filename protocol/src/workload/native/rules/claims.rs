@@ -9,13 +9,15 @@ use super::device_selector::{DeviceSelector, narrow};
 use super::{PodParts, object};
 use crate::kubernetes::{DEVICE_CLASS, ObjectKind, PodRules, is_dns_name};
 use crate::sku::Sku;
-use crate::workload::{Companion, GroupNeed};
+use crate::workload::{Companion, CompanionKind, GroupNeed};
 
 /// The most resource claims of a pod.
 pub(super) const MAX_CLAIMS: usize = 64;
 /// The most requests of a claim, and the most selectors of a request, as in Kubernetes.
 const MAX_REQUESTS: usize = 32;
 const MIG_CLASS: &str = "mig.nvidia.com";
+/// The class of the channel of a ComputeDomain. Each node has one, so it joins one domain with one pod.
+const CHANNEL_CLASS: &str = "compute-domain-default-channel.nvidia.com";
 /// The device classes that count as GPUs.
 pub(in super::super) const GPU_CLASSES: [&str; 2] = ["gpu.nvidia.com", MIG_CLASS];
 
@@ -63,7 +65,7 @@ pub(super) fn read(
         let shared = claim.get("resourceClaimName").non_empty_text(findings);
         match (shared, claim.get("resourceClaimTemplateName").non_empty_text(findings)) {
             (Some(name), None) => rules.objects.push(object(ObjectKind::ResourceClaim, name)),
-            (None, Some(name)) => match objects.iter().position(|own| own.is_claim_template() && own.name == name) {
+            (None, Some(name)) => match objects.iter().position(|own| own.template_name().as_deref() == Some(name)) {
                 Some(index) => requests
                     .extend_from_slice(templates[index].get_or_insert_with(|| template(objects, index, findings))),
                 None => rules.objects.push(object(ObjectKind::ResourceClaimTemplate, name)),
@@ -98,6 +100,9 @@ pub(in super::super) fn check_claim_templates(objects: &[Companion], findings: &
 
 /// Reads the requests of a claim template.
 fn template(objects: &[Companion], index: usize, findings: &mut Findings) -> Vec<DeviceRequest> {
+    if objects[index].kind == CompanionKind::ComputeDomain {
+        return vec![DeviceRequest { class: CHANNEL_CLASS.into(), count: 1, gpus: None }];
+    }
     let Some(object) = objects[index].object() else { return vec![] };
     let devices =
         ManifestField::root(&object, &format!("spec.objects[{index}]")).get("spec").get("spec").get("devices");

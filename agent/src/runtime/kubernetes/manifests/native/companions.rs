@@ -1,9 +1,9 @@
-//! Lays out the ConfigMaps, Services and ResourceClaimTemplates that come with a workload.
+//! Lays out the ConfigMaps, Services, ResourceClaimTemplates and ComputeDomains that come with a workload.
 //!
 //! ConfigMaps and claim templates get names of their attempt, because jobs often use one name for different contents.
 //! Services keep theirs, which programs look up, and attempts with a run policy share them.
 
-use protocol::workload::{Companion, CompanionKind, visit_claim_templates, visit_config_maps};
+use protocol::workload::{CHANNEL_TEMPLATE, Companion, CompanionKind, visit_claim_templates, visit_config_maps};
 use serde_json::{Value, json};
 
 use super::super::super::kinds::{Kind, Manifest};
@@ -30,7 +30,7 @@ impl Layout<'_> {
 
     /// Returns the attempt's name for a claim template, if that came with the workload.
     fn claim_template_name(&self, written: &str) -> Option<String> {
-        let index = self.order.spec.objects.iter().position(|own| own.is_claim_template() && own.name == written)?;
+        let index = self.order.spec.objects.iter().position(|own| own.template_name().as_deref() == Some(written))?;
         Some(name(self.order, &format!("claim-{index}"), 63))
     }
 
@@ -60,6 +60,11 @@ impl Layout<'_> {
                 let metadata = map(&mut object["spec"]).entry("metadata").or_insert(Value::Null);
                 merge(map(metadata).entry("labels").or_insert(Value::Null), self.labels());
                 (Kind::ResourceClaimTemplate, self.claim_template_name(&companion.name)?)
+            }
+            CompanionKind::ComputeDomain => {
+                let name = self.claim_template_name(&companion.template_name()?)?;
+                *object.pointer_mut(CHANNEL_TEMPLATE)? = json!(name);
+                (Kind::ComputeDomain, name)
             }
         };
         object["metadata"] = self.native_metadata(&object, &name, self.labels());

@@ -64,6 +64,14 @@ class WorkloadSpecPlacementRegions(TypedDict, total=False):
     require: list[str]
 
 
+class WorkloadSpecPlacementTopology(TypedDict, total=False):
+    prefer: str
+    require: str
+    segment: int
+    segmentLevel: str
+    waitFor: int | float | str
+
+
 class WorkloadSpecPlacementZones(TypedDict, total=False):
     prefer: list[str]
     require: list[str]
@@ -76,6 +84,7 @@ class WorkloadSpecPlacement(TypedDict, total=False):
     regions: WorkloadSpecPlacementRegions
     sameClusterAs: str
     spread: Literal["none", "nodes"]
+    topology: WorkloadSpecPlacementTopology
     zones: WorkloadSpecPlacementZones
 
 
@@ -336,6 +345,7 @@ class CapacityGang(TypedDict, total=False):
     gpusPerNode: int
     largest: int
     nodes: int
+    within: str
 
 
 class CapacityRowGpus(TypedDict, total=False):

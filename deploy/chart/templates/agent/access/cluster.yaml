@@ -81,7 +81,7 @@ rules:
   # A job may bring a ComputeDomain, with which its GPUs share memory across nodes.
   - apiGroups: [resource.nvidia.com]
     resources: [computedomains]
-    verbs: [create, delete, get, list, watch]
+    verbs: [create, delete, get, list]
   # The kinds that serve. `update` scales them and rolls out changes, and resizes elastic Ray jobs.
   - apiGroups: [apps]
     resources: [deployments, statefulsets]

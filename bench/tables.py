@@ -189,13 +189,28 @@ def history(data: Any) -> Iterator[Row]:
     yield Row("A replica's disk after that year, without logs", result, "none", met=True, in_readme=False)
 
 
+SPAN_AND_WAIT = ("mean_span", "mean_wait_s")
+
+
+def topology(data: Any) -> Iterator[Row]:
+    figure = f"Of {data['gangs']:,} generated gangs: those in more domains than necessary, and false refusals"
+    faults = (data["gangs_above_minimum_span"], data["false_refusals"])
+    yield Row(figure, "{} and {}".format(*faults), "0 and 0", faults == (0, 0))
+    for key, network in [("lingjun", "Lingjun's 847 hosts"), ("racks", "64 racks of 18 nodes")]:
+        ours, theirs = ([data[f"{key}_{policy}"][name] for name in SPAN_AND_WAIT] for policy in ("tidewater", "kueue"))
+        result = "{:.2f} domains and {:,.0f} s; Kueue's rule {:.2f} and {:,.0f} s".format(*ours, *theirs)
+        met = all(own <= other for own, other in zip(ours, theirs, strict=True))
+        yield Row(f"Mean span and wait on {network}, 90% load", result, "no worse", met, in_readme=False)
+
+
 def load(name: str) -> Any:
     return json.loads((ROOT / "bench/results" / f"{name}.json").read_text(encoding="utf-8"))
 
 
 def table(*, all_rows: bool) -> str:
     text = "| Benchmark | Figure | Measured | Target | Met |\n|---|---|---|---|---|\n"
-    for benchmark in (full, ingest, plan, durable, failover, footprint, quality, landing, waits, array, code, history):
+    first = (full, ingest, plan, durable, failover, footprint, quality, landing, topology)
+    for benchmark in (*first, waits, array, code, history):
         name = benchmark.__name__
         for row in benchmark(load(name)):
             if all_rows or row.in_readme:

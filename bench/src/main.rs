@@ -33,6 +33,7 @@ mod records;
 mod result;
 mod sign_in;
 mod start_latency;
+mod topology;
 mod usage;
 mod waits;
 mod workers;
@@ -77,6 +78,8 @@ enum Name {
     Records,
     /// Usage, past capacity and the console, with a year of 1,000,000 attempts
     History,
+    /// Spans and waits of gangs on two networks, compared with the rule of Kueue
+    Topology,
     /// Waits of the jobs in the Philly trace, by policy
     Waits,
     /// Work that preempted training loops and a Ray Train job lose
@@ -142,6 +145,7 @@ fn main() -> ExitCode {
         Name::Query => query::run(args.quick),
         Name::Array => array::run(args.quick),
         Name::Records => records::run(args.quick),
+        Name::Topology => topology::run(args.quick),
         Name::History => past::run(args.quick),
         Name::Waits => waits::run(args.quick, args.save),
     };

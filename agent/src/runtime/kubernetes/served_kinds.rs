@@ -10,6 +10,7 @@ use kube::api::PostParams;
 use protocol::kinds::{KindName, built_in, is_custom_group};
 
 use super::api_client::{ApiClient, RequestError};
+use super::kinds::Kind;
 
 /// The rights without which no attempt can be carried out.
 const VERBS: [&str; 5] = ["create", "delete", "get", "list", "watch"];
@@ -39,7 +40,9 @@ pub(super) async fn find(api: &ApiClient, namespace: &str) -> Result<BTreeSet<Ki
             let usable = resources.into_iter().filter(|resource| {
                 let is_allowed =
                     |verb: &&str| has(&resource.verbs, verb) && allows(&rules, verb, &group.name, &resource.name);
-                resource.namespaced && VERBS.iter().all(is_allowed)
+                // Only the main object of a workload is watched.
+                let is_needed = |verb: &&&str| **verb != "watch" || resource.name != Kind::ComputeDomain.plural();
+                resource.namespaced && VERBS.iter().filter(is_needed).all(is_allowed)
             });
             let api_version = &version.group_version;
             found.extend(usable.map(|one| KindName {

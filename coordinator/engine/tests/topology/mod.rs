@@ -210,3 +210,18 @@ fn best_rack_is_one_that_is_large_enough() {
     let why = why(&world, "job");
     assert!(why.contains("the best has 1; 3 more used by running attempts"), "{why}");
 }
+
+#[test]
+fn only_suitable_rack_is_found_among_more_than_a_search_tries() {
+    let small = ('a'..='t').flat_map(|spine| ('a'..='t').map(move |rack| format!("{spine}{rack}")));
+    let small: Vec<String> = small.collect();
+    let sizes: Vec<_> = small.iter().map(|rack| (rack.as_str(), 3)).chain([("zz", 4)]).collect();
+    // Each small rack has room for the large members alone.
+    let unequal = || batch(vec![group("large", 3, 1, 1, 8, &[]), group("small", 4, 1, 1, 2, &[])]);
+    for field in ["require", "prefer"] {
+        for spec in [gang(4, json!({field: "rack"})), with(unequal(), json!({field: "rack"}))] {
+            let nodes = place(&mut world(&sizes), "job", spec);
+            assert!(!nodes.is_empty() && nodes.iter().all(|node| node.starts_with("zz")), "{field}: {nodes:?}");
+        }
+    }
+}

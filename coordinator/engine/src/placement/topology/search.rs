@@ -200,6 +200,14 @@ impl Search<'_> {
         let main = &self.gang[self.main];
         let mut domains = split_labelled(&slots, level);
         domains.retain(|domain| room(domain) >= main.count);
+        // Unequal members may need less room than is counted. Domains without their GPUs must not use up the tries.
+        let confined = self.gang.iter().filter(|group| group.topology.is_some());
+        let gpu_milli = confined.map(|group| group.each.times(group.count).gpu_milli).fold(0, u64::saturating_add);
+        domains.retain(|domain| {
+            let rows = level.of(domain[0].row).map_or(&[][..], |own| level.rows(own));
+            room(domain) >= self.size
+                || rows.iter().map(|row| capacity.on_node(*row).all.gpu_milli).sum::<u64>() >= gpu_milli
+        });
         let first = choice.first_level(slots.iter().map(|slot| slot.row)).unwrap_or(0);
         domains.sort_by_cached_key(|domain| {
             let failed =

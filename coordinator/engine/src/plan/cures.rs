@@ -198,15 +198,19 @@ fn cure(candidate: &Candidate, now: UnixMs) -> Option<String> {
             )
         }
         Obstacle::TooSmall { domains: Some(domains), .. } => {
-            format!(
-                "spec.placement.topology allows more than one {}, or the gang is made smaller",
-                noun(&domains.level)
-            )
+            let change = match domains.segment {
+                Some(_) => "has smaller segments".to_owned(),
+                None => format!("allows more than one {}", noun(&domains.level)),
+            };
+            format!("spec.placement.topology {change}, or the gang is made smaller")
         }
         Obstacle::NoRoom { domains: Some(domains), needs, fits, .. } => {
             let (more, domain) = (needs.saturating_sub(*fits).max(1), noun(&domains.level));
             match domains.segment {
-                Some(size) => format!("capacity for {size} members becomes free in one {domain} of {cluster}"),
+                Some(size) => {
+                    let segments = more.div_ceil(size.max(1));
+                    format!("capacity for {segments} x {size} more becomes free in {cluster}, each in one {domain}")
+                }
                 None => format!("capacity for {more} more becomes free in the best {domain} of {cluster}"),
             }
         }

@@ -3,6 +3,7 @@
 
 use serde_json::Value;
 
+use super::native::is_device;
 use super::{SpecError, TopologySpec, WorkloadSpec, field_path, is_default, pod_templates};
 use crate::topology::is_level;
 
@@ -28,9 +29,9 @@ impl Found<'_> {
 
 /// The mappings of annotations in the objects of a workload, with their JSON pointers.
 struct Annotations {
-    /// Those of the pods that a topology concerns, and last those of the whole object.
+    /// The mappings that count: those of confined pod templates, followed by those of the whole object.
     all: Vec<(String, Value)>,
-    /// Those of other pods, such as a head without GPUs.
+    /// The mappings of templates that no topology confines, such as that of a head without GPUs.
     exempt: Vec<(String, Value)>,
 }
 
@@ -46,8 +47,8 @@ const OF_OBJECT: &str = "/metadata/annotations";
 fn has_devices(template: &Value) -> bool {
     let containers = template["spec"]["containers"].as_array().into_iter().flatten();
     let amounts = containers.flat_map(|own| ["limits", "requests"].map(|key| own["resources"][key].as_object()));
-    let is_device = |(name, amount): (&String, &Value)| name.contains('/') && *amount != 0 && *amount != "0";
-    amounts.flatten().flatten().any(is_device) || template["spec"]["resourceClaims"].is_array()
+    let is_requested = |(name, amount): (&String, &Value)| is_device(name) && *amount != 0 && *amount != "0";
+    amounts.flatten().flatten().any(is_requested) || template["spec"]["resourceClaims"].is_array()
 }
 
 impl Annotations {
@@ -60,11 +61,12 @@ impl Annotations {
             let is_head = pointer.contains("/headGroupSpec/") || pointer.starts_with("/spec/driver/");
             if any_is_accelerated { is_accelerated(pointer) } else { !is_head }
         });
-        let mapping = |at: String| (source.pointer(&at).cloned().unwrap_or_default(), at);
-        let [mut all, exempt] = [confined, exempt].map(|templates| {
-            let mappings = templates.into_iter().map(|pointer| mapping(format!("{pointer}{OF_OBJECT}")));
-            mappings.map(|(own, at)| (at, own)).collect::<Vec<_>>()
-        });
+        let mapping = |template: &String| {
+            let at = format!("{template}{OF_OBJECT}");
+            let own = source.pointer(&at).cloned().unwrap_or_default();
+            (at, own)
+        };
+        let [mut all, exempt] = [confined, exempt].map(|templates| Vec::from_iter(templates.into_iter().map(mapping)));
         let of_executors = "/spec/executor/annotations";
         all.extend(source.pointer(of_executors).map(|own| (of_executors.to_owned(), own.clone())));
         let objects =
@@ -192,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn annotation_of_one_pod_set_is_not_applied_to_others_silently() {
+    fn annotation_of_one_pod_set_warns_about_others() {
         let job = |name: &str, gpus: u32, parallelism: u32, annotations: &Value| {
             let resources = json!({"limits": {"cpu": 1, "nvidia.com/gpu": gpus}});
             let pod = json!({"containers": [{"name": "c", "image": "i", "resources": resources}]});

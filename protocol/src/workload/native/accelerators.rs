@@ -12,7 +12,7 @@ pub(super) const SHARED: (&str, &str) = ("-SHARED", ".shared");
 /// The label with the number of shares of each GPU.
 const REPLICAS: &str = "nvidia.com/gpu.replicas";
 
-pub(super) fn is_device(resource: &str) -> bool {
+pub(in crate::workload) fn is_device(resource: &str) -> bool {
     resource.trim_end_matches(SHARED.1) == GPU || resource.starts_with(SLICE) || Sku::of_resource(resource).is_some()
 }
 

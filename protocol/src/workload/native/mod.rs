@@ -45,6 +45,7 @@ use crate::kubernetes::{LabelSet, OWN_NAME};
 use crate::pool::PoolPath;
 use crate::resources::Span;
 
+pub(super) use accelerators::is_device;
 pub use complete::{DEFAULT_REQUESTS_ANNOTATION, DefaultRequests};
 pub use parts::{field_path, pod_templates, priority_class_uses, visit_claim_templates, visit_config_maps};
 pub use policy::{RESTART_ANNOTATION, Restart, RunPolicy, SuccessRule};

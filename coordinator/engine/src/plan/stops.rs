@@ -14,8 +14,7 @@ pub(super) fn awaited_victims(state: &State, gang: &Workload, now: UnixMs) -> Op
     if gang.phase != Phase::Queued {
         return None;
     }
-    let ending = state.clusters.keys().flat_map(|cluster| state.ending_in(cluster));
-    let victims: Vec<(&Workload, &Attempt)> = ending.filter(|victim| gives_way_to(*victim, gang)).collect();
+    let victims: Vec<(&Workload, &Attempt)> = victims_of(state, gang).collect();
     let gone_by = |(workload, attempt): &(&Workload, &Attempt)| match attempt.stop {
         Some(_) => workload.stopped_by(attempt, now),
         None => workload.shrunk_by(attempt, now),
@@ -30,7 +29,11 @@ pub(super) fn awaited_victims(state: &State, gang: &Workload, now: UnixMs) -> Op
 
 /// Returns true while attempts stop or shrink for a gang.
 pub(crate) fn has_victims(state: &State, gang: &Workload) -> bool {
-    state.clusters.keys().flat_map(|cluster| state.ending_in(cluster)).any(|victim| gives_way_to(victim, gang))
+    victims_of(state, gang).next().is_some()
+}
+
+fn victims_of<'a>(state: &'a State, gang: &'a Workload) -> impl Iterator<Item = (&'a Workload, &'a Attempt)> {
+    state.clusters.keys().flat_map(|cluster| state.ending_in(cluster)).filter(|victim| gives_way_to(*victim, gang))
 }
 
 /// Tells how long a stopped attempt may still take to exit.

@@ -90,7 +90,7 @@ fn rack_with_a_firm_job_is_passed_over() {
 }
 
 #[test]
-fn reservation_and_forecast_are_for_the_rack_that_is_free_first() {
+fn gang_reserves_the_rack_that_is_free_first() {
     let mut world =
         world_with(vec![racks(&[("aa", 2), ("ab", 2), ("ac", 2)])], &[("own", "gpu=48 cpu=64 memory=64Gi")]);
     let minutes = [[1, 60], [20, 30], [2, 50]];
@@ -141,7 +141,7 @@ fn elastic_gang_grows_within_its_rack() {
 }
 
 #[test]
-fn gang_that_no_rack_holds_is_not_explained_by_its_entitlement() {
+fn oversized_gang_blames_racks_instead_of_entitlement() {
     let mut world = world_with(vec![racks(&[("aa", 2), ("ab", 2)])], &[("a", "gpu=0/-/1"), ("b", "gpu=0/-/1")]);
     place(&mut world, "other", in_pool("b", gang(2, json!({}))));
     place(&mut world, "job", in_pool("a", gang(3, json!({"require": "rack"}))));

@@ -40,18 +40,22 @@ pub(in crate::placement) fn shortage<'a>(
     };
     // Waiting helps only in a domain that is large enough, so the others count only if there is none.
     let mut sizes: BTreeMap<u32, u64> = BTreeMap::new();
-    for (row, node) in (0..).zip(target.nodes()) {
+    let on_empty = |node| shape.spread.most(FreeResources::of_empty(node).members(&shape.each));
+    let empty_rooms: Vec<u64> = target.nodes().iter().map(on_empty).collect();
+    for (row, room) in (0..).zip(&empty_rooms) {
         if let Some(domain) = choice.whole().and_then(|level| level.of(row)) {
             let size = sizes.entry(domain).or_default();
-            *size = size.saturating_add(shape.spread.most(FreeResources::of_empty(node).members(&shape.each)));
+            *size = size.saturating_add(*room);
         }
     }
     sizes.retain(|_, size| *size >= needs);
     let mut best = (0, shape.models().next(), None);
+    let mut models_with_room = vec![];
     for sku in shape.models().map(Some).chain((shape.each.gpu_milli == 0).then_some(None)) {
         let slots = choice.slots(view(target), allowed, shape, sku);
         for scope in choice.whole().map_or_else(|| vec![slots.clone()], |level| split_labelled(&slots, level)) {
             let domain = choice.whole().and_then(|level| level.of(scope[0].row));
+            models_with_room.extend((room(&scope) >= needs).then_some(sku));
             if usable(&scope) > best.0 && domain.is_none_or(|domain| sizes.is_empty() || sizes.contains_key(&domain)) {
                 best = (usable(&scope), sku, domain);
             }
@@ -60,18 +64,13 @@ pub(in crate::placement) fn shortage<'a>(
     let (fits, sku, domain) = Some(best).filter(|(fits, ..)| *fits < needs)?;
     let rows = choice.whole().zip(domain).map(|(level, domain)| level.rows(domain).to_vec());
     // With both requirements, the segments are to blame if the best domain has room without them.
-    let blames_segments = choice.whole().is_none_or(|level| {
-        !level.is_unknown()
-            && split_labelled(&choice.slots(view(target), allowed, shape, sku), level)
-                .iter()
-                .any(|own| room(own) >= needs)
-    });
+    let blames_segments = choice.whole().is_none_or(|level| !level.is_unknown() && models_with_room.contains(&sku));
     let segment = choice.segment().filter(|(_, level)| blames_segments || level.is_unknown());
     let level = segment.map(|(_, level)| level).or(choice.whole())?;
     let nodes = target.nodes();
     let of_model =
-        (0..).zip(nodes).filter(|(row, _)| shape.each.gpu_milli == 0 || target.free_capacity.sku(*row) == sku);
-    let most = of_model.map(|(_, node)| shape.spread.most(FreeResources::of_empty(node).members(&shape.each))).max();
+        (0..).zip(empty_rooms).filter(|(row, _)| shape.each.gpu_milli == 0 || target.free_capacity.sku(*row) == sku);
+    let most = of_model.map(|(_, room)| room).max();
     let known = target.levels().names(nodes).filter(|_| level.is_unknown()).map(str::to_owned).collect();
     let segment = segment.map(|(size, _)| size as u32);
     let is_equal = gang.iter().all(|group| group.topology.is_none() || group.each == shape.each);

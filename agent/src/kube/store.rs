@@ -116,6 +116,8 @@ pub(super) struct Store {
     usage: BTreeMap<NodeName, NodeUsage>,
     devices: DeviceStore,
     listed: ListedKinds,
+    /// True once changes were taken. The first ones count even if empty: they say that a cluster has no nodes.
+    has_reported: bool,
     changed: BTreeSet<NodeName>,
     /// Nodes that the cluster role has.
     reported: BTreeSet<NodeName>,
@@ -181,7 +183,7 @@ impl Store {
 
     /// True if [`Store::take_changes`] would return something.
     pub fn has_changes(&self) -> bool {
-        self.listed == ListedKinds::ALL && !self.changed.is_empty()
+        self.listed == ListedKinds::ALL && (!self.has_reported || !self.changed.is_empty())
     }
 
     /// Returns the log messages since the last call: excluded nodes and devices that don't count.
@@ -194,6 +196,7 @@ impl Store {
         if !self.has_changes() {
             return None;
         }
+        self.has_reported = true;
         let (mut nodes, mut gone) = (vec![], vec![]);
         for name in std::mem::take(&mut self.changed) {
             match self.node_with_pods(&name) {

@@ -95,6 +95,15 @@ fn store_emits_changes_only_after_initial_lists() {
 }
 
 #[test]
+fn cluster_without_nodes_is_reported_once() {
+    let mut store = store();
+    store.nodes(WatchUpdate::Listed(vec![]));
+    store.pods(WatchUpdate::Listed(vec![]));
+    assert_eq!(store.take_changes(), Some(KubernetesInput::Changed { nodes: vec![], gone: vec![] }));
+    assert_eq!(store.take_changes(), None);
+}
+
+#[test]
 fn invalid_node_is_excluded_with_one_warning() {
     let (mut store, mut received) = (store(), Received::default());
     store.nodes(WatchUpdate::Listed(vec![(key(1), Err("node n1: nonsense".into())), (key(2), Ok(node(2, 10)))]));

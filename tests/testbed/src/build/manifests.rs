@@ -31,6 +31,7 @@ fn sources(tool: Tool) -> &'static [&'static str] {
         Tool::Trainer => &["manifests/base/crds", "manifests/base/webhook"],
         // This is the first of Volcano's programs to start.
         Tool::VolcanoWebhooks => &["installer/volcano-development.yaml"],
+        Tool::Karpenter => &["pkg/apis/crds", "kwok/apis/crds"],
         _ => &[],
     }
 }

@@ -32,6 +32,7 @@ impl Tool {
             Tool::VolcanoWebhooks => "volcano.sh/volcano/cmd/webhook-manager",
             Tool::VolcanoControllers => "volcano.sh/volcano/cmd/controller-manager",
             Tool::VolcanoScheduler => "volcano.sh/volcano/cmd/scheduler",
+            Tool::Karpenter => "sigs.k8s.io/karpenter/kwok",
         }
     }
 
@@ -48,6 +49,7 @@ impl Tool {
             Tool::TrainingOperator | Tool::JobSet | Tool::LeaderWorkerSet => &OPERATORS,
             Tool::MpiOperator | Tool::Trainer => &OPERATORS,
             Tool::VolcanoWebhooks | Tool::VolcanoControllers | Tool::VolcanoScheduler => &VOLCANO,
+            Tool::Karpenter => &KARPENTER,
         }
     }
 
@@ -103,6 +105,7 @@ static COREDNS: Module = module!("coredns", "-s -w", "main.go");
 static KUBERAY: Module = module!("kuberay", "-s -w");
 static SPARK_OPERATOR: Module = module!("spark-operator", "-s -w");
 static OPERATORS: Module = module!("operators", "-s -w", "tools.go", "training/main.go", "mpi/main.go");
+static KARPENTER: Module = module!("karpenter", "-s -w");
 static VOLCANO: Module = module!("volcano", "-s -w");
 /// NVML functions are resolved when they are called, from whichever library is loaded then.
 static DEVICE_PLUGIN: Module = Module {
@@ -181,7 +184,10 @@ mod tests {
     fn versions_of_go_are_compared_as_numbers() {
         let old = Module { go_mod: "module x\n\ngo 1.9.12\n", ..module!("etcd", "") };
         assert!(old.oldest_go_parts() < ETCD.oldest_go_parts());
-        assert_eq!(Tool::ALL.map(|tool| tool.module().oldest_go_parts()).iter().max(), Some(&KWOK.oldest_go_parts()));
+        assert_eq!(
+            Tool::ALL.map(|tool| tool.module().oldest_go_parts()).iter().max(),
+            Some(&KARPENTER.oldest_go_parts())
+        );
     }
 
     #[test]

@@ -43,11 +43,13 @@ pub enum Tool {
     VolcanoControllers,
     /// Volcano's scheduler.
     VolcanoScheduler,
+    /// Karpenter with its kwok provider, which adds fake nodes.
+    Karpenter,
 }
 
 impl Tool {
     /// All programs.
-    pub const ALL: [Tool; 20] = [
+    pub const ALL: [Tool; 21] = [
         Tool::Etcd,
         Tool::ApiServer,
         Tool::ControllerManager,
@@ -68,6 +70,7 @@ impl Tool {
         Tool::VolcanoWebhooks,
         Tool::VolcanoControllers,
         Tool::VolcanoScheduler,
+        Tool::Karpenter,
     ];
 
     /// Returns the program's file name.
@@ -93,6 +96,7 @@ impl Tool {
             Tool::VolcanoWebhooks => "volcano-webhooks",
             Tool::VolcanoControllers => "volcano-controllers",
             Tool::VolcanoScheduler => "volcano-scheduler",
+            Tool::Karpenter => "karpenter",
         }
     }
 }

@@ -97,6 +97,7 @@ fn open(file: &Path, found: &[(u128, AttemptState)]) -> Agent {
         manifests: vec![],
         prices: vec![],
         separates_jobs: false,
+        autoscaling: None,
         features: Default::default(),
         kinds: Default::default(),
     };

@@ -148,6 +148,7 @@ impl SyntheticFleet {
                 manifests: vec![],
                 prices: vec![],
                 separates_jobs: false,
+                autoscaling: None,
                 features: Default::default(),
                 kinds: Default::default(),
             };

@@ -48,6 +48,7 @@ impl Filler {
             manifests: vec![],
             prices,
             separates_jobs: false,
+            autoscaling: None,
             features: Default::default(),
             kinds: Default::default(),
         };

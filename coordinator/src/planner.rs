@@ -265,12 +265,14 @@ fn commands(plan: &mut Plan, to_archive: Vec<(WorkloadKey, Uid)>) -> Vec<Command
     let grants = std::mem::take(&mut plan.credit_grants).into_iter().map(|grant| Command::GrantCredit(Box::new(grant)));
     let timeouts = std::mem::take(&mut plan.timeouts).into_iter().map(|(key, uid)| Command::TimeOut { key, uid });
     let ticks = std::mem::take(&mut plan.ticks).into_iter().map(|tick| Command::Tick(Box::new(tick)));
+    let scalings = std::mem::take(&mut plan.scalings).into_iter().map(|scale| Command::Scale(Box::new(scale)));
     let review = std::mem::take(&mut plan.reviews_budgets).then_some(Command::ReviewBudgets);
     timeouts
         .chain(review)
         .chain(bindings)
         .chain(drains)
         .chain(preemptions)
+        .chain(scalings)
         .chain(idle)
         .chain(over)
         .chain(archive)

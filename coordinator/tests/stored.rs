@@ -321,6 +321,7 @@ fn commands(term: Term) -> Vec<Command> {
         manifests: vec![],
         prices: vec![Price { sku: Sku::from_driver("H100"), milli_per_gpu_hour: 2500 }],
         separates_jobs: false,
+        autoscaling: None,
         features: Default::default(),
         kinds: Default::default(),
     };

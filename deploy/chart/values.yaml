@@ -180,6 +180,10 @@ agent:
     # If false, the agent may not create namespaces, and jobs in missing ones fail.
     createNamespaces: true
 
+  # Lets the agent ask the Cluster Autoscaler for the nodes of its fleet file's node groups with
+  # ProvisioningRequests. Otherwise it uses placeholder pods.
+  provisioningRequests: false
+
   resources:
     requests: {cpu: 100m, memory: 256Mi}
     limits: {memory: 1Gi}

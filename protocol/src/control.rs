@@ -6,10 +6,12 @@
 //! acknowledged, which happens once it is committed.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use record::Record;
 use serde::{Deserialize, Serialize};
 
+use crate::autoscaling::{Autoscaling, FailedOrder, NodeOrder};
 use crate::capacity::CapacityFrame;
 use crate::errors::FailureClass;
 use crate::ids::{
@@ -56,6 +58,10 @@ pub struct ClusterInfo {
     #[n(9, default, level = 7)]
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub kinds: BTreeSet<String>,
+    /// How it can grow.
+    #[n(10, default, level = 7)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub autoscaling: Option<Arc<Autoscaling>>,
 }
 
 /// The price of one GPU model in one cluster.
@@ -432,6 +438,10 @@ pub struct AgentSetup {
     pub renewed_by: Option<ReplicaId>,
     /// True if its Kubernetes cluster lacks admission policies of `deploy/agent/access`, or it may not read them.
     pub lacks_policies: bool,
+    /// Its current orders for nodes that have failed.
+    #[n(2, default)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failed_orders: Vec<FailedOrder>,
 }
 
 /// A message from a coordinator replica to an agent.
@@ -485,6 +495,14 @@ pub enum CoordinatorMessage {
     CordonedNodes {
         /// All of them.
         nodes: Vec<NodeName>,
+    },
+    /// The nodes that the cluster's autoscaler is to provide. Only the leader sends this, after the join, when they
+    /// change, and from time to time. Until then, an agent leaves alone what its predecessor has requested.
+    NodeOrders {
+        /// The leader's term.
+        term: Term,
+        /// All of them.
+        orders: Vec<NodeOrder>,
     },
 }
 

@@ -8,6 +8,7 @@
 
 pub mod access;
 pub mod api;
+pub mod autoscaling;
 pub mod budget;
 pub mod capacity;
 pub mod code;

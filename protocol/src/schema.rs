@@ -8,7 +8,8 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use crate::capacity::{Sharing, Source};
 use crate::data::DataUri;
 use crate::ids::{
-    AttemptNumber, ClusterName, DataName, GroupName, Namespace, PoolName, Region, Uid, WorkloadName, Zone,
+    AttemptNumber, ClusterName, DataName, GroupName, Namespace, NodeGroupName, PoolName, Region, Uid, WorkloadName,
+    Zone,
 };
 use crate::kinds::{Count, Json, RuntimeSpec};
 use crate::pool::{PoolPath, QuotaInput, Quotas, Resource};
@@ -31,7 +32,7 @@ macro_rules! written_as {
 }
 
 written_as!(String::json_schema => ClusterName, DataName, GroupName, Namespace, PoolName, Region, WorkloadName, Zone);
-written_as!(String::json_schema => DataUri, IndexSet, PoolPath, Resource, Sku, Source, Uid);
+written_as!(String::json_schema => DataUri, IndexSet, NodeGroupName, PoolPath, Resource, Sku, Source, Uid);
 written_as!(u32::json_schema => AttemptNumber);
 written_as!(amount => Cpu, DataSize, Gpus, Memory, Money, Span);
 written_as!(any_object => Companion, NativeManifest, PodTemplate, RuntimeSpec);

@@ -2,9 +2,11 @@
 //! role several times a second what has changed and how old the information is. It publishes the
 //! scheduling facts at the same pace.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use kube::Client;
+use protocol::autoscaling::{Autoscaling, SPOT};
 use protocol::kubernetes::{Interner, Toleration};
 use protocol::sku::ModelRule;
 use protocol::topology::LevelRule;
@@ -43,6 +45,8 @@ pub struct FeedSettings {
     pub rules: Vec<ModelRule>,
     /// The fleet's own levels of topology.
     pub levels: Vec<LevelRule>,
+    /// The cluster's node groups.
+    pub autoscaling: Option<Arc<Autoscaling>>,
     /// Whose pods are not foreign.
     pub ownership: Ownership,
 }
@@ -69,7 +73,7 @@ pub async fn run_with_rules(
     enabled: watch::Receiver<bool>,
     stop: CancellationToken,
 ) {
-    let settings = FeedSettings { tolerations, rules, levels: vec![], ownership: Ownership::default() };
+    let settings = FeedSettings { tolerations, rules, ..FeedSettings::default() };
     run_with_facts(client, settings, inbox, watch::Sender::default(), enabled, stop).await;
 }
 
@@ -82,7 +86,7 @@ pub async fn run_with_facts(
     enabled: watch::Receiver<bool>,
     stop: CancellationToken,
 ) {
-    let FeedSettings { tolerations, rules, levels, ownership } = settings;
+    let FeedSettings { tolerations, rules, levels, autoscaling, ownership } = settings;
     let (node_updates, nodes) = mpsc::channel(QUEUED_UPDATES);
     let (pod_updates, pods) = mpsc::channel(QUEUED_UPDATES);
     let (slice_updates, slices) = mpsc::channel(QUEUED_UPDATES);
@@ -108,7 +112,12 @@ pub async fn run_with_facts(
     };
     // Objects are interned page by page, so that a list never holds all their labels.
     let mut node_interner = Interner::default();
-    let read_node = |object: NodeObject| {
+    let read_node = |mut object: NodeObject| {
+        if let Some(autoscaling) = &autoscaling
+            && autoscaling.group_of(|key| object.metadata.label(key)).is_some_and(|at| autoscaling.groups[at].is_spot)
+        {
+            object.metadata.labels.get_or_insert_default().insert(SPOT.0.into(), SPOT.1.into());
+        }
         Some((
             Some(placed_node(&object, &rules, &levels)),
             Some(NodeRow::read(object, &tolerations, &mut node_interner)),

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use protocol::autoscaling::PLACEHOLDERS;
 use protocol::capacity::ANY_PODS;
 use protocol::ids::{AttemptId, NodeName, Zone};
 use protocol::kubernetes::{ARCH, LabelRequirement, NodeTraits, Quantity, REPORTED_LABELS, Round, Taint, ZONE};
@@ -249,11 +250,11 @@ pub(super) struct PodSummary {
     pub name: Option<Box<PodName>>,
 }
 
-/// Returns `None` if the pod takes nothing: it has no node yet, has ended, or is on a node that
-/// can't be in the capacity table.
+/// Returns `None` if the pod takes nothing: it has no node yet, has ended, is a placeholder, or is on a node
+/// that can't be in the capacity table.
 pub(super) fn pod(object: &PodObject) -> Option<PodSummary> {
     let phase = object.status.as_ref().and_then(|s| s.phase.as_deref());
-    if matches!(phase, Some("Succeeded" | "Failed")) {
+    if matches!(phase, Some("Succeeded" | "Failed")) || object.metadata.namespace.as_deref() == Some(PLACEHOLDERS) {
         return None;
     }
     let node = object.spec.as_ref()?.node_name.as_deref().filter(|name| !name.is_empty())?;

@@ -86,6 +86,13 @@ pub async fn prepare(mut config: Config) -> Result<PreparedAgent, StartError> {
     let (policies, lacks_policies) = watch::channel(false);
     if let Some(Kubernetes { access, mut settings, lease, nodes: tokens, listen_guards }) = config.kubernetes.take() {
         settings.federation = FederationId::of(&config.credentials)?;
+        if let Some(autoscaling) = &mut config.cluster.autoscaling {
+            // As for real nodes, the planner need not know what all pods tolerate.
+            for group in &mut Arc::make_mut(autoscaling).groups {
+                group.taints.retain(|taint| !settings.tolerations.iter().any(|toleration| toleration.tolerates(taint)));
+            }
+        }
+        settings.autoscaling.clone_from(&config.cluster.autoscaling);
         let leadership = Leadership::stand(kube::connect(&access).await?, lease, settings.federation.clone())?;
         let client = kube::connect_behind(&access, leadership.gate()).await?;
         let (cluster, namespace) = (&config.cluster.name, settings.own_namespace.clone());
@@ -94,6 +101,7 @@ pub async fn prepare(mut config: Config) -> Result<PreparedAgent, StartError> {
             tolerations: settings.tolerations.clone(),
             rules: settings.model_rules.clone(),
             levels: settings.levels.clone(),
+            autoscaling: settings.autoscaling.clone(),
             ownership: kube::Ownership { cluster: cluster.to_string(), federation: settings.federation.clone() },
         };
         let (published, facts) = watch::channel(kube::Facts::default());

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::time::{Duration, SystemTime};
 
-use protocol::control::{AgentMessage, AttemptState};
+use protocol::control::{AgentMessage, AttemptState, CoordinatorMessage};
 use protocol::ids::{AttemptId, ReplicaId, UnixMs};
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
@@ -109,6 +109,8 @@ impl Core {
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut cordons = Cordons::default();
+        // A new leader sends its orders before the agent has a lease from it.
+        let mut orders_term = self.agent.term();
         while !stop.is_cancelled() {
             self.health.record_step(self.nodes.len(), self.events.len());
             let input = tokio::select! {
@@ -138,6 +140,12 @@ impl Core {
             };
             if let Some(nodes) = cordons.observe(&input) {
                 let _ = self.orders.send(RuntimeOrder::Cordon(nodes));
+            }
+            if let Input::FromCoordinator { message: CoordinatorMessage::NodeOrders { term, orders }, .. } = &input
+                && *term >= orders_term.max(self.agent.term())
+            {
+                orders_term = *term;
+                let _ = self.orders.send(RuntimeOrder::Nodes(orders.clone()));
             }
             let now = clock::monotonic();
             // After a pause of the process, its leadership may have expired by now.

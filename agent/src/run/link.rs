@@ -130,6 +130,10 @@ impl Link {
             let setup = AgentSetup {
                 renewed_by: self.certificates.renewed_by(),
                 lacks_policies: *self.lacks_policies.borrow(),
+                failed_orders: match &self.runtime {
+                    AnyRuntime::Kubernetes(runtime) => runtime.failed_node_orders(),
+                    AnyRuntime::Process(_) => vec![],
+                },
             };
             let send = |queue: mpsc::Sender<_>| queue.try_send(AgentMessage::Setup(setup.clone())).is_ok();
             if reported.as_ref() != Some(&setup) && queue.upgrade().is_some_and(send) {

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use protocol::autoscaling::NodeOrder;
 use protocol::control::{AttemptState, LaunchOrder};
 use protocol::errors::FailureClass;
 use protocol::ids::{AttemptId, CommandNumber, MonotonicMs, NodeName};
@@ -57,6 +58,8 @@ pub enum RuntimeOrder {
     Relocate(AttemptId, Assignment),
     /// Keeps pods that are not pinned off these nodes.
     Cordon(Vec<NodeName>),
+    /// Asks the cluster's autoscaler for these nodes.
+    Nodes(Vec<NodeOrder>),
     /// Deletes the record of an attempt.
     Forget(AttemptId),
     /// Requests a full frame from the node role in this process.
@@ -104,6 +107,12 @@ pub async fn carry_out(
             Some(RuntimeOrder::Cordon(nodes)) => {
                 if let AnyRuntime::Kubernetes(runtime) = &runtime {
                     runtime.set_cordoned(nodes);
+                }
+                continue;
+            }
+            Some(RuntimeOrder::Nodes(orders)) => {
+                if let AnyRuntime::Kubernetes(runtime) = &runtime {
+                    runtime.set_node_orders(orders);
                 }
                 continue;
             }

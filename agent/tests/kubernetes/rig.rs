@@ -45,6 +45,7 @@ impl Rig {
             manifests: vec![],
             prices: vec![],
             separates_jobs: false,
+            autoscaling: None,
             features: Default::default(),
             kinds: Default::default(),
         };

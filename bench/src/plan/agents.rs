@@ -219,6 +219,7 @@ fn open(name: &str, nodes: Vec<DeclaredNode>) -> Result<Agent> {
         manifests: vec![],
         prices: vec![],
         separates_jobs: true,
+        autoscaling: None,
         features: Features::OF_PROCESSES,
         kinds: Default::default(),
     };

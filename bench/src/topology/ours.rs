@@ -57,6 +57,7 @@ impl Input {
             manifests: vec![],
             prices: vec![],
             separates_jobs: false,
+            autoscaling: None,
             features: Default::default(),
             kinds: Default::default(),
         };

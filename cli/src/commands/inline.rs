@@ -181,6 +181,7 @@ impl Inline {
             pool: self.pool.clone(),
             priority: self.priority.unwrap_or(0),
             placement: PlacementSpec {
+                spot: Default::default(),
                 regions: RegionSpec { prefer: self.prefer_region.clone(), require: self.region.clone() },
                 zones: ZoneSpec { prefer: self.prefer_zone.clone(), require: self.zone.clone() },
                 same_cluster_as: self.same_cluster_as.clone(),

@@ -163,7 +163,7 @@ impl Federation {
         let (node, own) = gpus.unzip();
         nodes.extend(own);
         let config = agent::run::Config {
-            cluster: cluster.info()?,
+            cluster: cluster.info_without_kubernetes()?,
             nodes,
             credentials: Credentials::load(&self.ca.issue(&Identity::Cluster(cluster.name.clone()))?)?,
             coordinators: self.replicas.iter().map(|(id, replica)| (*id, replica.quic.into())).collect(),

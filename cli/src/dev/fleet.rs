@@ -1,7 +1,8 @@
 //! The fleet file, which declares clusters with their regions, nodes and prices.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::Arc;
 
 use agent::cluster::DeclaredNode;
 use anyhow::{Context, bail};
@@ -13,6 +14,7 @@ use protocol::workload::Framework;
 use serde::Deserialize;
 
 use super::gpu_models::GpuModel;
+use super::node_groups::{AutoscalingSection, NodeGroupSection};
 use super::topology::{self, LevelSection};
 use crate::exit::Failure;
 
@@ -32,6 +34,9 @@ pub struct Fleet {
     /// Levels of topology by the labels of Kubernetes nodes, the widest first.
     #[serde(default)]
     pub topology: Vec<LevelSection>,
+    /// The settings for all node groups.
+    #[serde(default)]
+    pub autoscaling: AutoscalingSection,
 }
 
 /// A cluster.
@@ -54,6 +59,12 @@ pub struct Cluster {
     /// Groups of identical nodes. Clusters with Kubernetes don't need them.
     #[serde(default)]
     pub nodes: Vec<Nodes>,
+    /// The groups of nodes that the autoscaler of a Kubernetes cluster can grow.
+    #[serde(default, rename = "node-group")]
+    pub node_groups: Vec<NodeGroupSection>,
+    /// The fleet's settings for those.
+    #[serde(skip)]
+    pub autoscaling: AutoscalingSection,
     /// The fleet's levels of topology.
     #[serde(skip)]
     pub levels: Vec<LevelSection>,
@@ -104,7 +115,10 @@ impl Fleet {
     /// Parses and checks the text of a fleet file.
     pub fn parse(text: &str) -> anyhow::Result<Self> {
         let mut fleet: Fleet = toml::from_str(text)?;
-        fleet.clusters.iter_mut().for_each(|cluster| cluster.levels.clone_from(&fleet.topology));
+        for cluster in &mut fleet.clusters {
+            cluster.levels.clone_from(&fleet.topology);
+            cluster.autoscaling.clone_from(&fleet.autoscaling);
+        }
         fleet.check()?;
         Ok(fleet)
     }
@@ -135,6 +149,16 @@ impl Cluster {
             }
             prices.push(Price { sku: Sku::parse(sku)?, milli_per_gpu_hour: (price * 1000.0).round() as u64 });
         }
+        let autoscaling = self.autoscaling.of(&self.node_groups, &self.levels)?;
+        // Budgets and cost limits count GPU-hours, so a model without a price gets that of its dearest group.
+        let groups = autoscaling.iter().flat_map(|autoscaling| &autoscaling.groups);
+        let of_groups =
+            groups.filter_map(|group| Some((group.price.0.checked_div(group.shape.gpus())?, group.sku.clone()?)));
+        for (milli_per_gpu_hour, sku) in BTreeSet::from_iter(of_groups).into_iter().rev() {
+            if prices.iter().all(|price| price.sku != sku) {
+                prices.push(Price { sku, milli_per_gpu_hour });
+            }
+        }
         Ok(ClusterInfo {
             name: self.name.clone(),
             region: self.region.clone(),
@@ -144,9 +168,21 @@ impl Cluster {
             manifests: vec![],
             prices,
             separates_jobs: false,
+            autoscaling: autoscaling.map(Arc::new),
             features: Default::default(),
             kinds: Default::default(),
         })
+    }
+
+    /// Returns the properties of a cluster whose jobs are processes, which has no autoscaler.
+    pub fn info_without_kubernetes(&self) -> anyhow::Result<ClusterInfo> {
+        if !self.node_groups.is_empty() {
+            let name = &self.name;
+            let error =
+                format!("cluster {name} has a node-group, which needs Kubernetes: declare its nodes with `nodes`");
+            return Err(Failure::input(error).into());
+        }
+        self.info()
     }
 
     /// Returns the nodes.

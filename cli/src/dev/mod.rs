@@ -7,6 +7,7 @@ pub mod federation;
 pub mod fleet;
 pub mod gpu_models;
 mod gpus;
+mod node_groups;
 pub mod reload;
 mod sign_in;
 pub mod topology;

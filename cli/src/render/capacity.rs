@@ -1,8 +1,8 @@
 //! Free capacity by cluster and GPU model, and whether a gang fits.
 
-use protocol::api::{CapacityAnswer, CapacityRow, GangFit};
+use protocol::api::{CapacityAnswer, CapacityRow, GangFit, NodeGroupStatus};
 use protocol::capacity::Source;
-use protocol::resources::{Cpu, Memory};
+use protocol::resources::{Cpu, Memory, Money, Span};
 
 use super::table::{Table, Tone, cell, known, problem_count};
 use super::{Out, age, clusters};
@@ -19,10 +19,40 @@ pub fn text(response: &CapacityAnswer, out: &Out) -> String {
     response.rows.iter().for_each(|r| table.row(row(r, out.wide())));
     let mut text = if table.is_empty() { "No cluster has matching capacity.\n".to_owned() } else { table.text(out) };
     text.push_str(&clusters::lines(response.cordoned.iter().map(String::as_str)));
+    if !response.node_groups.is_empty() {
+        text.push_str(&format!("\n{}", node_groups(&response.node_groups, out)));
+    }
     if let Some(gang) = &response.gang {
         text.push_str(&format!("\n{}", fit(gang)));
     }
     text
+}
+
+fn node_groups(groups: &[NodeGroupStatus], out: &Out) -> String {
+    let mut columns = vec!["CLUSTER", "NODE GROUP", "GPU", "#GPUS/NODE", "SPOT", "#NODES", "#HELD", "#INCOMING"];
+    columns.extend(["#POSSIBLE", "#MAX", "#PRICE/H", "#BOOT"]);
+    let mut table = Table::new(&columns);
+    let mut obstacles = vec![];
+    for group in groups {
+        table.row(vec![
+            cell(&group.cluster),
+            cell(&group.name),
+            known(group.sku.as_ref()),
+            cell(group.gpus_per_node),
+            cell(if group.spot { "yes" } else { "no" }),
+            cell(group.nodes),
+            cell(group.held),
+            cell(group.incoming),
+            cell(group.possible),
+            cell(group.max),
+            cell(Money(group.price_milli)),
+            cell(Span(group.boot_time_ms)),
+        ]);
+        obstacles.extend(
+            group.obstacle.iter().map(|why| format!("Group {}/{} can't grow: {why}", group.cluster, group.name)),
+        );
+    }
+    table.text(out) + &clusters::lines(obstacles.iter().map(String::as_str))
 }
 
 fn row(row: &CapacityRow, wide: bool) -> Vec<(String, Tone)> {

@@ -125,11 +125,14 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     if let Some(kubernetes) = &mut kubernetes {
         kubernetes.settings.model_rules = fleet.gpu_models.iter().map(|model| model.0.clone()).collect();
         kubernetes.settings.levels = fleet.topology.iter().map(|section| section.rule()).collect();
+        if let Some(image) = &fleet.autoscaling.placeholder_image {
+            kubernetes.settings.placeholder_image.clone_from(image);
+        }
     }
     let prices = reload::follow(args.fleet, &fleet, Some(&cluster.name))?[&cluster.name].clone();
     let mut ended = ShutdownSignal::new()?;
     let config = agent::run::Config {
-        cluster: cluster.info()?,
+        cluster: if kubernetes.is_some() { cluster.info()? } else { cluster.info_without_kubernetes()? },
         nodes: if kubernetes.is_some() { vec![] } else { cluster.declared()? },
         credentials: crate::dev::federation::credentials(&args.identity)?,
         coordinators: by_id(args.coordinators)?,

@@ -36,6 +36,7 @@
 //! | | | stored ConfigMaps and Services; finalizers; applications of `spark-submit` |
 //! | | | accounts of usage; budgets |
 //! | | | `placement.topology`; ComputeDomains |
+//! | | | node groups and scale-ups; `placement.spot` |
 
 use std::fmt;
 

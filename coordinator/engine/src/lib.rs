@@ -12,6 +12,7 @@ pub mod access;
 pub mod accounting;
 mod activity;
 pub mod ahead;
+pub mod autoscaling;
 pub mod capacity;
 pub mod closed_nodes;
 pub mod commands;

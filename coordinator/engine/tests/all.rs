@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod activity;
+mod autoscaling;
 mod bounded_waiting;
 mod budgets;
 mod claims;

@@ -80,6 +80,7 @@ impl World {
                 price.map(|milli| Price { sku: Sku::from_driver(model), milli_per_gpu_hour: milli }),
             ),
             separates_jobs: false,
+            autoscaling: None,
             features: Default::default(),
             kinds: Default::default(),
         };

@@ -73,6 +73,7 @@ fn joined(fleet: &Fleet) -> State {
             manifests: vec![],
             prices: vec![],
             separates_jobs: false,
+            autoscaling: None,
             features: Default::default(),
             kinds: Default::default(),
         };

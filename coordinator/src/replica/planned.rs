@@ -1,6 +1,6 @@
 //! Tracks the commands of a plan.
 
-use engine::commands::Command;
+use engine::commands::{Command, ScaleStep};
 use protocol::ids::{ClusterName, PoolName, Term, Uid};
 
 /// A command of a plan. The next plan waits until it is committed or lost, because it must see its
@@ -19,6 +19,8 @@ pub(super) enum PlannedCommand {
     GrantCredit(Term, PoolName),
     EndDrained(Term, Uid),
     NodesGone(ClusterName),
+    /// It is true for the opening of a scale-up, which may follow the end of another in one plan.
+    Scale(Term, Uid, bool),
 }
 
 /// Returns how the planner tracks a command. `None` if no plan contains such commands. The match
@@ -37,6 +39,9 @@ pub(super) fn planned(command: &Command) -> Option<PlannedCommand> {
         Command::GrantCredit(raising) => Some(PlannedCommand::GrantCredit(raising.term, raising.pool.clone())),
         Command::EndDrained(end) => Some(PlannedCommand::EndDrained(end.term, end.uid)),
         Command::NodesGone { cluster, .. } => Some(PlannedCommand::NodesGone(cluster.clone())),
+        Command::Scale(scale) => {
+            Some(PlannedCommand::Scale(scale.term, scale.uid, matches!(scale.step, ScaleStep::Open(_))))
+        }
         Command::BeginTerm { .. }
         | Command::Submit { .. }
         | Command::SubmitList { .. }

@@ -9,6 +9,7 @@ mod cordons;
 mod fences;
 mod join;
 mod leases;
+mod node_orders;
 mod open_reports;
 #[cfg(test)]
 mod tests;
@@ -25,10 +26,10 @@ use protocol::control::{AgentMessage, AgentSetup, AttemptReport, ClusterInfo, Co
 use protocol::ids::{ClusterName, CommandNumber, Incarnation, MonotonicMs, ReplicaId, Term};
 use protocol::kubernetes::FactsFrame;
 use protocol::readings::NodeReadings;
-use protocol::workload::Features;
 
 use fences::Fences;
 pub use leases::{LEASE_MS, Leases};
+use node_orders::AnnouncedOrders;
 use open_reports::OpenReports;
 
 /// The time after which an agent is asked for another hello if its join was too large, in ms.
@@ -82,11 +83,11 @@ impl Hello {
 
     /// Returns the cluster's description, as far as the log can hold it at a feature level.
     fn info_at(&self, level: Level) -> ClusterInfo {
-        ClusterInfo { features: self.features_at(level), ..self.info.clone() }
-    }
-
-    fn features_at(&self, level: Level) -> Features {
-        if level < Level(7) { Features::default() } else { self.info.features }
+        let info = self.info.clone();
+        if level >= Level(7) {
+            return info;
+        }
+        ClusterInfo { features: Default::default(), kinds: Default::default(), autoscaling: None, ..info }
     }
 }
 
@@ -105,6 +106,8 @@ struct Session {
     sent: CommandNumber,
     /// The cordons of nodes that the agent was told in this session.
     cordons: Arc<NodeCordons>,
+    /// The orders for nodes that it was told since the join.
+    node_orders: Option<AnnouncedOrders>,
 }
 
 /// All sessions of this replica.
@@ -189,8 +192,19 @@ impl Sessions {
         }
         let (hello, ask_again_at) = (None, None);
         let (join_proposed, joined, sent) = (false, false, CommandNumber(0));
-        self.sessions
-            .insert(id, Session { cluster, hello, join_proposed, ask_again_at, joined, sent, cordons: Arc::default() });
+        self.sessions.insert(
+            id,
+            Session {
+                cluster,
+                hello,
+                join_proposed,
+                ask_again_at,
+                joined,
+                sent,
+                cordons: Arc::default(),
+                node_orders: None,
+            },
+        );
         actions
     }
 
@@ -261,8 +275,10 @@ impl Sessions {
                 vec![SessionAction::Propose(Command::Report { cluster: session.cluster.clone(), report })]
             }
             AgentMessage::Setup(setup) => {
+                let failed = if session.joined { &setup.failed_orders[..] } else { &[] };
+                let actions = node_orders::failures(state, &session.cluster, failed);
                 Arc::make_mut(&mut self.setups).insert(session.cluster.clone(), setup);
-                vec![]
+                actions
             }
             AgentMessage::Capacity(frame) => vec![SessionAction::Capacity(session.cluster.clone(), id, frame)],
             AgentMessage::Readings(nodes) => vec![SessionAction::Readings(session.cluster.clone(), nodes)],
@@ -435,6 +451,7 @@ impl Sessions {
                 }
             }
         }
+        actions.extend(self.announce_node_orders(state, now));
         actions
     }
 
@@ -458,7 +475,10 @@ impl Session {
     /// Returns true if the cluster joined before the feature level was raised, and so without its features.
     fn has_unrecorded_features(&self, state: &State) -> bool {
         let recorded = state.clusters.get(&self.cluster).map(|cluster| cluster.info.features);
-        let announced = self.hello.as_ref().map(|hello| hello.features_at(state.level));
+        let announced = self
+            .hello
+            .as_ref()
+            .map(|hello| if state.level < Level(7) { Default::default() } else { hello.info.features });
         self.joined && recorded.zip(announced).is_some_and(|(recorded, announced)| recorded != announced)
     }
 
@@ -468,5 +488,6 @@ impl Session {
         self.ask_again_at = None;
         self.joined = false;
         self.sent = CommandNumber(0);
+        self.node_orders = None;
     }
 }

@@ -4,6 +4,7 @@
 
 use protocol::control::{AttemptState, Order, StopCause, StopOrder};
 use protocol::ids::{AttemptId, AttemptNumber, LogIndex, Region, Uid, UnixMs};
+use protocol::workload::Features;
 
 use super::*;
 
@@ -23,6 +24,7 @@ fn info(name: &ClusterName) -> ClusterInfo {
         manifests: vec![],
         prices: vec![],
         separates_jobs: false,
+        autoscaling: None,
         features: Default::default(),
         kinds: Default::default(),
     }
@@ -507,6 +509,7 @@ fn features_are_recorded_once_the_level_allows_it() {
     let mut announcement = hello(&cluster());
     if let AgentMessage::Hello { cluster, .. } = &mut announcement {
         cluster.features = Features::OF_KUBERNETES;
+        cluster.kinds.insert("v1/pods".into());
     }
     let (mut sessions, mut state) = (opened(), state());
     sessions.begin_term(Term(3), MonotonicMs(0));

@@ -52,6 +52,7 @@ gpus = {{ int . }}
 {{- if eq (toString .name) $.Values.agent.cluster }}
 {{- list (omit . "prices") (get $fleet "gpu-model") (include "tidewater.coordinators" $) | toJson }}
 {{- with $fleet.topology }}{{ toJson . }}{{ end }}
+{{- with $fleet.autoscaling }}{{ toJson . }}{{ end }}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -6,6 +6,7 @@ mod forecast;
 pub mod history;
 pub mod host;
 mod metadata;
+mod node_groups;
 mod nodes;
 mod quarantine;
 pub mod reasons;
@@ -31,6 +32,7 @@ use crate::workload::{Framework, WorkloadSpec};
 pub use audit::AuditEvent;
 pub use forecast::{Ended, Forecast};
 pub use metadata::{ClientMetadata, MAX_METADATA, Metadata};
+pub use node_groups::NodeGroupStatus;
 pub use nodes::{FleetNode, NodeCondition, NodeConditionKind};
 pub use quarantine::{NodeFailureStatus, QuarantineStatus};
 pub use reasons::Explanation;
@@ -358,6 +360,9 @@ pub struct CapacityAnswer {
     /// way to change that.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cordoned: Vec<String>,
+    /// The node groups that can grow.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub node_groups: Vec<NodeGroupStatus>,
 }
 
 /// The capacity for one GPU model in one cluster.

@@ -123,6 +123,9 @@ name!(
     /// A node within its cluster.
     NodeName, "node", dots: true, max: MAX_NODE_NAME);
 name!(
+    /// A group of nodes that can grow, within its cluster.
+    NodeGroupName, "node group", dots: false);
+name!(
     /// A geographic region, such as `eu-west`.
     Region, "region", dots: false);
 name!(
@@ -136,7 +139,8 @@ impl Namespace {
     /// Returns true if the namespace belongs to Kubernetes' or Tidewater's control plane. A pod there
     /// could use the secrets and service accounts of that.
     pub fn is_of_control_plane(&self) -> bool {
-        self.as_str().starts_with("kube-") || matches!(self.as_str(), "tidewater" | "tidewater-nodes")
+        self.as_str().starts_with("kube-")
+            || matches!(self.as_str(), "tidewater" | "tidewater-nodes" | crate::autoscaling::PLACEHOLDERS)
     }
 }
 

@@ -6,7 +6,7 @@ use std::fmt;
 use record::Record;
 use serde::{Deserialize, Serialize};
 
-use super::{Companion, NativeManifest, WorkloadSpec};
+use super::{Companion, NativeManifest, Spot, WorkloadSpec};
 
 /// A field of a specification that needs the support of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Record)]
@@ -32,6 +32,8 @@ pub enum Feature {
     SparkSubmit,
     /// A required `spec.placement.topology`.
     Topology,
+    /// `spec.placement.spot`.
+    Spot,
 }
 
 impl Feature {
@@ -39,7 +41,7 @@ impl Feature {
     pub fn supported_by(self) -> &'static str {
         match self {
             Feature::Code => "a cluster with an agent of 0.3.0 or later, which in Kubernetes needs --guard-image",
-            Feature::Launcher | Feature::Arrays | Feature::RayJob | Feature::Topology => {
+            Feature::Launcher | Feature::Arrays | Feature::RayJob | Feature::Topology | Feature::Spot => {
                 "a cluster with an agent of 0.3.0 or later"
             }
             Feature::Volumes
@@ -64,6 +66,7 @@ impl fmt::Display for Feature {
             Feature::RayJob => "spec.ray.job",
             Feature::SparkSubmit => "spark-submit",
             Feature::Topology => "spec.placement.topology",
+            Feature::Spot => "spec.placement.spot",
             Feature::RunPolicy => "the retries or fixed names of a manifest",
         })
     }
@@ -101,6 +104,9 @@ pub struct Features {
     /// [`Feature::Topology`].
     #[n(9, default, level = 7)]
     pub topology: bool,
+    /// [`Feature::Spot`].
+    #[n(10, default, level = 7)]
+    pub spot: bool,
 }
 
 impl Features {
@@ -116,6 +122,7 @@ impl Features {
         ray_job: true,
         spark_submit: false,
         topology: true,
+        spot: true,
     };
     /// What a Kubernetes cluster supports.
     pub const OF_KUBERNETES: Self = Self {
@@ -129,6 +136,7 @@ impl Features {
         ray_job: true,
         spark_submit: true,
         topology: true,
+        spot: true,
     };
 
     /// Returns the first of these features that is not supported.
@@ -143,6 +151,7 @@ impl Features {
             (Feature::RayJob, self.ray_job && !supported.ray_job),
             (Feature::SparkSubmit, self.spark_submit && !supported.spark_submit),
             (Feature::Topology, self.topology && !supported.topology),
+            (Feature::Spot, self.spot && !supported.spot),
             (Feature::RunPolicy, self.run_policy && !supported.run_policy),
         ]
         .into_iter()
@@ -166,6 +175,7 @@ impl WorkloadSpec {
             ray_job: self.ray_job().is_some(),
             spark_submit: self.is_from_spark_submit(),
             topology: self.placement.topology.is_required(),
+            spot: self.placement.spot == Spot::Never,
         }
     }
 }

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use super::native::change_rules;
-use super::{GroupNeed, GroupSpec, HeadSpec, NativeManifest, WorkloadSpec};
+use super::{GroupNeed, GroupSpec, HeadSpec, NativeManifest, Spot, WorkloadSpec};
+use crate::autoscaling::not_spot;
 use crate::ids::GroupName;
 use crate::kubernetes::{ObjectKind, ObjectUse, PodConstraints};
 use crate::resources::Resources;
@@ -12,6 +13,18 @@ use crate::sku::Sku;
 impl WorkloadSpec {
     /// Returns the demands of a group's pods on their nodes.
     pub fn constraints_of(&self, group: &GroupName) -> Option<Arc<PodConstraints>> {
+        let mut constraints = self.written_constraints(group);
+        self.refuse_spot(&mut constraints);
+        constraints
+    }
+
+    fn refuse_spot(&self, constraints: &mut Option<Arc<PodConstraints>>) {
+        if self.placement.spot == Spot::Never {
+            Arc::make_mut(constraints.get_or_insert_default()).selector.extend(not_spot());
+        }
+    }
+
+    fn written_constraints(&self, group: &GroupName) -> Option<Arc<PodConstraints>> {
         if let Some(manifest) = &self.manifest {
             return manifest.all_groups().find(|need| need.name == *group)?.constraints.clone();
         }
@@ -29,11 +42,12 @@ impl WorkloadSpec {
     pub fn gang(&self) -> Vec<GroupNeed> {
         let mut gang = self.gang_without_template();
         for need in gang.iter_mut().filter(|_| self.manifest.is_none()) {
-            need.constraints = self.constraints_of(&need.name);
+            need.constraints = self.written_constraints(&need.name);
             if let Some(template) = &self.pod_template {
                 need.each = template.whole_pod(need.each);
             }
         }
+        gang.iter_mut().for_each(|need| self.refuse_spot(&mut need.constraints));
         self.add_topology(&mut gang);
         gang
     }

@@ -60,7 +60,7 @@ pub use native::{
 };
 pub use native::{Reference, References, SPARK_CONF_VOLUME, SPARK_SUBMIT_ANNOTATION};
 pub use object_name::{BadObjectName, check_name_of_kind, check_object_name};
-pub use placement::{PlacementSpec, RegionSpec, Spread, Wanted, ZoneSpec};
+pub use placement::{PlacementSpec, RegionSpec, Spot, Spread, Wanted, ZoneSpec};
 pub use ray_job::{MAX_RAY_ID, MAX_RAY_PACKAGES, RayJobSpec, is_ray_package};
 pub use ray_version::RAY_WITH_TOKENS;
 pub use schedule::{

@@ -40,6 +40,21 @@ pub struct PlacementSpec {
     #[serde(default, skip_serializing_if = "is_default")]
     #[n(7, default, level = 7)]
     pub topology: TopologySpec,
+    /// Whether it may use nodes that the cloud can take back.
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[n(8, default, level = 7)]
+    pub spot: Spot,
+}
+
+/// Whether a workload may use spot nodes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, Record, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Spot {
+    /// It uses them like any others.
+    #[default]
+    Allow,
+    /// It neither runs on them, nor are any requested for it.
+    Never,
 }
 
 /// Whether the members of a group run on separate nodes. Different groups of a workload may still

@@ -62,6 +62,7 @@ pub fn specs() -> Vec<(&'static str, WorkloadSpec)> {
             job: None,
         })),
         placement: PlacementSpec {
+            spot: Default::default(),
             clusters: Default::default(),
             regions: RegionSpec { prefer: vec![Region::new("eu-west").unwrap()], require: vec![] },
             zones: ZoneSpec { prefer: vec![], require: vec![Zone::new("eu-west-1a").unwrap()] },
@@ -261,6 +262,7 @@ pub fn agent_messages() -> Vec<(&'static str, AgentMessage)> {
             manifests: vec![Framework::Ray],
             prices: vec![Price { sku: sku(), milli_per_gpu_hour: 2_500 }],
             separates_jobs: false,
+            autoscaling: None,
             features: Default::default(),
             kinds: Default::default(),
         },

@@ -110,6 +110,7 @@ fn config(place: usize, scenario: Scenario, random: &mut Random) -> AgentConfig 
         manifests: Vec::from_iter(has_tasks.then_some(Framework::Batch)),
         prices: vec![],
         separates_jobs: false,
+        autoscaling: None,
         features: Features { arrays: has_tasks, run_policy: has_tasks, ..Features::default() },
         kinds: Default::default(),
     };

@@ -251,6 +251,7 @@ impl Agent {
             // The caller handles these. They change nothing here.
             CoordinatorMessage::Welcome { .. }
             | CoordinatorMessage::CordonedNodes { .. }
+            | CoordinatorMessage::NodeOrders { .. }
             | CoordinatorMessage::Refused { .. } => {}
         }
         Ok(())
@@ -468,7 +469,9 @@ impl Agent {
     fn send_capacity(&mut self, now: MonotonicMs, out: &mut Vec<Output>) {
         // Changes collect in the table until a frame may be sent. Noting them for every session at
         // every step would cost more than the frames do.
-        if !self.sessions.values().any(|s| s.uplink.may_send(now)) {
+        // A cluster that seems empty would be asked to grow beyond its maximums.
+        let seems_empty = self.config.cluster.autoscaling.is_some() && !self.table.has_all_nodes();
+        if seems_empty || !self.sessions.values().any(|s| s.uplink.may_send(now)) {
             return;
         }
         // The table includes the effects of all commands up to this one: their launches hold

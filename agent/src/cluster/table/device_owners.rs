@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use protocol::autoscaling::PLACEHOLDERS;
 use protocol::ids::AttemptId;
 use protocol::node::{DeviceReport, PodDevices};
 
@@ -150,7 +151,7 @@ impl DeviceOwners {
     ) -> BTreeMap<AttemptId, Vec<usize>> {
         let known_attempt = |attempt: Option<AttemptId>| attempt.filter(|attempt| allocations.has(*attempt));
         let (mut found, mut located) = (BTreeMap::new(), BTreeMap::new());
-        for pod in held {
+        for pod in held.iter().filter(|pod| pod.namespace != PLACEHOLDERS) {
             let name = name_of(pod);
             let known = node.named().get(&name);
             let positions = pod.devices.iter().map(|id| find_device(devices, id));

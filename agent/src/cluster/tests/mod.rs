@@ -123,6 +123,7 @@ pub fn config() -> AgentConfig {
         manifests: vec![],
         prices: vec![],
         separates_jobs: false,
+        autoscaling: None,
         features: Default::default(),
         kinds: Default::default(),
     };

@@ -48,6 +48,10 @@ pub enum Kind {
     TrainingRuntime,
     /// NVIDIA's object that lets the GPUs of an attempt share memory across nodes.
     ComputeDomain,
+    /// A request to the Cluster Autoscaler for nodes.
+    ProvisioningRequest,
+    /// The pods for which such a request makes room.
+    PodTemplate,
     /// A kind that only definitions name.
     Other(&'static KindName),
 }
@@ -73,6 +77,9 @@ impl Kind {
 
     /// The kinds whose status shows an attempt's progress.
     pub const OWNERS: [Kind; 3] = [Kind::Job, Kind::RayJob, Kind::SparkApplication];
+
+    /// The companions without which running pods break. They are checked after a restart, but not watched.
+    pub const VITAL_COMPANIONS: [Kind; 1] = [Kind::ComputeDomain];
 
     /// Returns the kind with these names.
     pub fn named(names: &KindName) -> Self {
@@ -105,6 +112,8 @@ impl Kind {
             Kind::Secret => ("", "v1", "Secret", "secrets"),
             Kind::TrainingRuntime => ("trainer.kubeflow.org", "v1alpha1", "TrainingRuntime", "trainingruntimes"),
             Kind::ComputeDomain => ("resource.nvidia.com", "v1beta1", "ComputeDomain", "computedomains"),
+            Kind::ProvisioningRequest => ("autoscaling.x-k8s.io", "v1", "ProvisioningRequest", "provisioningrequests"),
+            Kind::PodTemplate => ("", "v1", "PodTemplate", "podtemplates"),
             Kind::Other(KindName { api_version, kind, plural }) => {
                 let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
                 (group, version, kind, plural)

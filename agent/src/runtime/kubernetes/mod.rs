@@ -11,6 +11,7 @@
 //! |---|---|
 //! | `recovery`, `unattended` | attempts that a new runtime takes over, and orphaned objects; attempts of clusters without an agent |
 //! | `attempt`, `page` | an attempt's lifecycle; connections to its dashboard |
+//! | `scaling` | requests to the cluster's autoscaler |
 //! | `job_logs` | the logs of Jobs whose pods come and go |
 //! | `shared` | the state that attempts share |
 //! | `assignment`, `refusal` | the nodes of gated pods; members that their nodes don't accept |
@@ -59,6 +60,7 @@ mod recovery;
 mod refusal;
 mod response_cache;
 mod run_policy;
+mod scaling;
 mod served_kinds;
 mod settings;
 mod shared;
@@ -77,6 +79,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use kube::Client;
+use protocol::autoscaling::{FailedOrder, NodeOrder};
 use protocol::control::{AttemptState, LaunchOrder};
 use protocol::ids::{AttemptId, CommandNumber, MonotonicMs, NodeName};
 use tokio::net::TcpListener;
@@ -139,6 +142,7 @@ impl KubernetesRuntime {
             code: OnceLock::new(),
             served_kinds: Mutex::default(),
             watched_kinds: watch::Sender::default(),
+            scaling: Default::default(),
             end: end.clone(),
             settings,
             api,
@@ -150,6 +154,12 @@ impl KubernetesRuntime {
             let shared = shared.clone();
             async move { shared.end.run_until_cancelled(shared.nodes.follow(&shared.api, &shared.seen)).await }
         });
+        if let Some(autoscaling) = shared.settings.autoscaling.clone() {
+            let shared = shared.clone();
+            tokio::spawn(
+                async move { shared.end.run_until_cancelled(Box::pin(scaling::run(&shared, &autoscaling))).await },
+            );
+        }
         Self { shared, _guard: Arc::new(end.drop_guard()) }
     }
 
@@ -260,6 +270,16 @@ impl KubernetesRuntime {
         self.shared.nodes.set_cordoned(nodes);
     }
 
+    /// Sets the nodes that the cluster's autoscaler is to provide.
+    pub fn set_node_orders(&self, orders: Vec<NodeOrder>) {
+        self.shared.scaling.set_orders(orders);
+    }
+
+    /// Returns those of these orders whose nodes will not come.
+    pub fn failed_node_orders(&self) -> Vec<FailedOrder> {
+        self.shared.scaling.failures()
+    }
+
     /// Returns whether attempts can end themselves here when the cluster is cut off.
     pub fn fences(&self) -> bool {
         self.shared.settings.guards.is_some()
@@ -317,6 +337,9 @@ impl Runtime for KubernetesRuntime {
         let attempt = order.attempt;
         let (handle, is_new) = self.shared.reserve(attempt, || AttemptHandle::new(AttemptState::Accepted));
         if is_new {
+            if self.shared.settings.autoscaling.is_some() {
+                self.shared.scaling.note_launch(order);
+            }
             let launch = Launch { number, order: order.clone(), devices: devices.clone() };
             spawn_task(&self.shared, attempt, handle, Origin::Ordered(Box::new(launch)));
         } else {

@@ -40,8 +40,8 @@ pub(super) async fn find(api: &ApiClient, namespace: &str) -> Result<BTreeSet<Ki
             let usable = resources.into_iter().filter(|resource| {
                 let is_allowed =
                     |verb: &&str| has(&resource.verbs, verb) && allows(&rules, verb, &group.name, &resource.name);
-                // Only the main object of a workload is watched.
-                let is_needed = |verb: &&&str| **verb != "watch" || resource.name != Kind::ComputeDomain.plural();
+                let is_watched = Kind::VITAL_COMPANIONS.iter().all(|kind| kind.plural() != resource.name);
+                let is_needed = |verb: &&&str| is_watched || **verb != "watch";
                 resource.namespaced && VERBS.iter().filter(is_needed).all(is_allowed)
             });
             let api_version = &version.group_version;

@@ -1,13 +1,15 @@
 //! Settings of the Kubernetes runtime of one cluster.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
+use protocol::autoscaling::Autoscaling;
 use protocol::ids::ClusterName;
 use protocol::kubernetes::Toleration;
 use protocol::quic::Address;
 use protocol::sku::ModelRule;
-use protocol::workload::{Preemptible, WorkloadSpec};
+use protocol::workload::{Preemptible, Spot, WorkloadSpec};
 
 use crate::kube::federation::FederationId;
 use crate::runtime::LOG_RETENTION;
@@ -96,6 +98,10 @@ pub struct KubernetesSettings {
     pub model_rules: Vec<ModelRule>,
     /// The fleet's own levels of topology, the widest first.
     pub levels: Vec<protocol::topology::LevelRule>,
+    /// The cluster's node groups. The agent sets them from its description of the cluster.
+    pub autoscaling: Option<Arc<Autoscaling>>,
+    /// The image of the pods that ask for nodes. It must run without arguments until it is stopped.
+    pub placeholder_image: String,
     /// The scheduler that places the pods. `None` is the cluster's default.
     pub scheduler: Option<String>,
     /// The folder for logs of attempts whose pods are gone. `None` if logs are lost with the pods.
@@ -146,6 +152,8 @@ impl KubernetesSettings {
             tolerations: vec![],
             model_rules: vec![],
             levels: vec![],
+            autoscaling: None,
+            placeholder_image: "registry.k8s.io/pause:3.10".to_owned(),
             scheduler: None,
             log_folder: None,
             log_retention: LOG_RETENTION,
@@ -171,7 +179,10 @@ impl KubernetesSettings {
 
     /// Returns true if no pod of a workload may run outside its placement.
     pub(super) fn requires_planned_nodes(&self, spec: &WorkloadSpec) -> bool {
-        spec.placement.pin || spec.placement.topology.is_required() || self.pin == Pin::Required
+        spec.placement.pin
+            || spec.placement.topology.is_required()
+            || spec.placement.spot == Spot::Never
+            || self.pin == Pin::Required
     }
 
     /// Returns how long the scheduler may refuse a pod on its planned node. That ends before the pod counts as stuck.

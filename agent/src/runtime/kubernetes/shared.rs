@@ -20,6 +20,7 @@ use super::observed::ObservedObjects;
 use super::pod_creation_errors::PodCreationErrors;
 use super::records::size::AttemptSize;
 use super::records::store::RecordStore;
+use super::scaling::Scaling;
 use super::served_kinds;
 use super::settings::KubernetesSettings;
 use super::shared_services::SharedServices;
@@ -54,6 +55,7 @@ pub(super) struct Shared {
     pub served_kinds: Mutex<BTreeSet<KindName>>,
     /// The kinds that are watched since an attempt has needed them.
     pub watched_kinds: watch::Sender<BTreeSet<Kind>>,
+    pub scaling: Scaling,
     /// Cancelled with the runtime.
     pub end: CancellationToken,
 }

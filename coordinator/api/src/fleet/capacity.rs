@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::extract::Query;
+use engine::autoscaling;
 use engine::capacity::{Capacity, NodeCapacity};
 use engine::plan::{self, GangQuestion};
 use engine::state::Cluster;
@@ -82,7 +83,12 @@ fn free_capacity(view: &View<'_>, query: &CapacityParams) -> CapacityAnswer {
         Some(cordon) => Some(format::cordoned(name, cordon)),
         None => format::cordoned_nodes(name, &cluster.node_cordons),
     });
-    CapacityAnswer { rows, gang, cordoned: cordoned.collect() }
+    let mut node_groups = autoscaling::node_groups(view.state, view.capacity, view.now);
+    node_groups.retain(|group| {
+        view.state.clusters.get(&group.cluster).is_some_and(|cluster| query.includes(cluster))
+            && (query.sku.is_none() || group.sku == query.sku)
+    });
+    CapacityAnswer { rows, gang, cordoned: cordoned.collect(), node_groups }
 }
 
 fn cluster_rows(view: &View<'_>, cluster: &Cluster, sku: Option<&Sku>) -> Vec<CapacityRow> {

@@ -294,6 +294,7 @@ impl From<Refusal> for ApiError {
             | Refusal::StaleBinding { .. }
             | Refusal::StaleGrowth { .. }
             | Refusal::StaleGrant { .. }
+            | Refusal::StaleScaleUp { .. }
             | Refusal::StalePreemption { .. }
             | Refusal::OldTerm { .. }
             | Refusal::StrayReport { .. }

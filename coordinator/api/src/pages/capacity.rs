@@ -1,11 +1,15 @@
-//! `/ui/capacity`: a chart of each model's GPUs over time, and who holds idle ones now.
+//! `/ui/capacity`: a chart of each model's GPUs over time, the nodes that could come, and who holds idle GPUs now.
 
 use std::collections::BTreeMap;
 
 use axum::extract::Query;
 use axum::response::Response;
+use coordinator::handle::Consistency;
+use engine::autoscaling::node_groups;
 use maud::{Markup, html};
+use protocol::api::NodeGroupStatus;
 use protocol::api::history::{CapacityHistory, CapacityPoint, GpuHolder};
+use protocol::resources::Money;
 
 use super::chart::{self, Series};
 use super::forms::{self, amount};
@@ -36,7 +40,9 @@ pub async fn get(api: Api, Query(params): Query<Params>) -> Response {
 async fn content(api: &Api, params: &Params) -> Result<Markup, ApiError> {
     let history = capacity::read(api, params.clone()).await?;
     let holders = gpus::holders(api).await?;
+    let groups = api.read_aside(Consistency::Stale, |view| node_groups(view.state, view.capacity, view.now)).await?;
     Ok(html! {
+        @if !groups.is_empty() { section { h2 { "Node groups that can grow" } (growth(&groups)) } }
         section { (charts(&history)) (forms::exports(params, "/capacity/history")) }
         section { h2 { "Idle GPUs now" } (idle(&holders)) }
     })
@@ -82,6 +88,27 @@ fn charts(history: &CapacityHistory) -> Markup {
         @if groups.len() > MAX_CHARTS { p.note { "and " (groups.len() - MAX_CHARTS) " more: choose a model or a cluster" } }
         @if !groups.is_empty() { p.note { "GPUs, as means over " (format::span(history.step_ms)) ". Times are UTC. Where a line breaks, the value is unknown." } }
     }
+}
+
+fn growth(groups: &[NodeGroupStatus]) -> Markup {
+    let rows = html! {
+        @for group in groups {
+            tr {
+                td.nowrap { (group.cluster) "/" (group.name) @if group.spot { " (spot)" } }
+                td.nowrap { @if let Some(sku) = &group.sku { (group.gpus_per_node) " × " (sku) } @else { "none" } }
+                td.num.nowrap { (group.nodes) " of " (group.max) }
+                td.num { (group.held) }
+                td.num { (group.incoming) }
+                td.num { (group.possible) }
+                td.num.nowrap { (Money(group.price_milli)) "/h" }
+                td.num.nowrap { (format::span(group.boot_time_ms)) }
+                td.why { (group.obstacle.as_deref().unwrap_or_default()) }
+            }
+        }
+    };
+    let columns =
+        ["Group", "GPUs", "#Nodes", "#Held", "#Incoming", "#Possible", "#Price", "#Boot time", "Why it can't grow"];
+    forms::table("Node groups", &columns, &rows)
 }
 
 fn idle(holders: &[GpuHolder]) -> Markup {

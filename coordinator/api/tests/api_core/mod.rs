@@ -332,6 +332,7 @@ pub fn info(name: &str, region: &str, skus: &[&str]) -> ClusterInfo {
         manifests: vec![],
         prices: skus.iter().map(|s| Price { sku: Sku::parse(s).unwrap(), milli_per_gpu_hour: 3000 }).collect(),
         separates_jobs: false,
+        autoscaling: None,
         features: Default::default(),
         kinds: Default::default(),
     }

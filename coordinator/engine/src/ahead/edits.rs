@@ -96,6 +96,7 @@ impl Projection {
             manifests: vec![Framework::Ray, Framework::Spark, Framework::Batch],
             prices: vec![],
             separates_jobs: false,
+            autoscaling: None,
             features: Features::OF_KUBERNETES,
             kinds: self.state.definitions.catalog().kinds().map(|kind| kind.resource()).collect(),
         };

@@ -53,6 +53,10 @@ pub fn forecast(
         ahead.preempted.iter().filter(|p| p.by == *key).map(|p| p.victim.to_string()).collect();
     let mut gives: Vec<String> = gives.into_iter().collect();
     let text = match start.as_ref() {
+        Some((at, cluster)) if ahead.added_nodes > 0 => {
+            let nodes = count(ahead.added_nodes, "new node");
+            format!("{}; that counts on {nodes}, if the cloud delivers", starts(now, *at, cluster, &after, &gives))
+        }
         Some((at, cluster)) => starts(now, *at, cluster, &after, &gives),
         None if out_of_time => format!(
             "it does not start within {}: the forecast ends there, because too much happens until then",

@@ -7,6 +7,7 @@ use protocol::ids::{NodeName, UnixMs};
 use protocol::placement::{add, beyond};
 use protocol::resources::Resources;
 
+use crate::autoscaling::{Arrivals, add_nodes};
 use crate::capacity::{Capacity, ClusterCapacity};
 use crate::placement::free_resources::FreeResources;
 use crate::placement::plan_cache::free_after_attempts;
@@ -77,4 +78,30 @@ pub(super) fn include_recent_ends(capacity: &mut Capacity, state: &State, now: U
         let staying = members_of(&mut state.live_in(cluster).map(|(_, attempt)| attempt));
         free(frame, &gone, &staying);
     }
+}
+
+/// Returns when the next requested nodes arrive. Those that are late are expected at any moment.
+pub(super) fn next_arrival(capacity: &Capacity, state: &State, now: UnixMs) -> Option<UnixMs> {
+    let all = Arrivals::of_all(state, capacity).into_iter();
+    let incomplete = all.filter(|arrivals| arrivals.rows().count() < arrivals.requested());
+    let reachable = incomplete.filter(|arrivals| capacity.clusters.contains_key(&arrivals.scale_up.cluster));
+    reachable.map(|arrivals| arrivals.scale_up.expected_at.max(now.plus(1))).min()
+}
+
+/// Adds the requested nodes that are due, and returns their number.
+pub(super) fn add_arrivals(capacity: &mut Capacity, state: &State, now: UnixMs) -> u64 {
+    let mut due = vec![];
+    for arrivals in Arrivals::of_all(state, capacity).iter().filter(|arrivals| arrivals.scale_up.expected_at <= now) {
+        for (demand, (_, rows)) in arrivals.scale_up.demands.iter().zip(&arrivals.by_demand) {
+            due.push((arrivals.scale_up.cluster.clone(), demand.group.clone(), demand.nodes - rows.len() as u32));
+        }
+    }
+    let mut added = 0;
+    for (cluster, group, count) in due {
+        let group = state.clusters.get(&cluster).and_then(|cluster| cluster.info.autoscaling.as_ref()?.group(&group));
+        if let Some((group, frame)) = group.zip(capacity.clusters.get_mut(&cluster)) {
+            added += add_nodes(&mut frame.nodes, group, group.shape, count).len() as u64;
+        }
+    }
+    added
 }

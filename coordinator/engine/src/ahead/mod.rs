@@ -1,6 +1,7 @@
 //! Looks ahead: the planner runs on a copy of the state, in which attempts end when they are
 //! expected to (`queue::estimates`). Nobody submits anything, and nothing fails. Attempts without
-//! an expected end go on. `forecast` asks when one workload starts, `whatif` what would change with
+//! an expected end go on, and requested nodes arrive after their boot time.
+//! `forecast` asks when one workload starts, `whatif` what would change with
 //! another fleet, pool or queue.
 //!
 //! This answers questions, and nothing of it is ever committed. It begins with the planner's
@@ -68,6 +69,8 @@ pub(crate) struct Projection {
     agenda: BTreeMap<(UnixMs, Uid), (AttemptNumber, Basis)>,
     /// The ends of the grace periods of stopped attempts and leaving members, as of the last plan.
     stops: BTreeSet<(UnixMs, WorkloadKey)>,
+    /// The number of requested nodes that have arrived.
+    added_nodes: u64,
     work: usize,
     plans: usize,
 }
@@ -86,6 +89,7 @@ impl Projection {
             estimated: BTreeSet::new(),
             agenda: BTreeMap::new(),
             stops: BTreeSet::new(),
+            added_nodes: 0,
             work: 0,
             plans: 0,
         }
@@ -131,6 +135,9 @@ impl Projection {
                     self.preempted.extend(all.map(|victim| Preempted { victim: victim.clone(), by: by.clone() }));
                 }
             }
+            for scale in plan.scalings {
+                changed |= self.apply(Command::Scale(Box::new(scale))).is_ok();
+            }
             for end in plan.drains {
                 changed |= self.apply(Command::EndDrained(Box::new(end))).is_ok();
             }
@@ -158,8 +165,10 @@ impl Projection {
         let allowed_again = failed.filter_map(|w| w.avoids(self.now).next_end()).chain(tried_again).min();
         let reclaimed = self.memory.next_plan().filter(|at| *at > self.now);
         let consolidated = self.memory.next_consolidation(self.now).filter(|_| self.state.queue_length() > 0);
-        let next = [end, stopped, retried, allowed_again, reclaimed, consolidated].into_iter().flatten().min();
+        let booted = frames::next_arrival(&self.capacity, &self.state, self.now);
+        let next = [end, stopped, retried, allowed_again, reclaimed, consolidated, booted].into_iter().flatten().min();
         self.now = self.now.max(next.or_else(|| self.next_end_of_protection())?);
+        self.added_nodes += frames::add_arrivals(&mut self.capacity, &self.state, self.now);
         let mut ended = self.complete_stops();
         while let Some(entry) = self.agenda.first_entry().filter(|entry| entry.key().0 <= self.now) {
             let ((_, uid), (number, basis)) = entry.remove_entry();

@@ -100,6 +100,7 @@ impl CommandContext<'_> {
             Command::Cordon { cluster, to } => self.cordon(cluster, to),
             Command::CordonNode { cluster, node, to } => self.cordon_node(cluster, node, to),
             Command::NodesGone { cluster, nodes } => self.nodes_gone(cluster, nodes),
+            Command::Scale(scale) => self.scale(scale),
             Command::EndDrained(end) => self.end_drained(end),
             Command::RemoveCluster { cluster, reason, lost_for_good } => {
                 self.remove_cluster(cluster, reason, *lost_for_good)

@@ -79,6 +79,7 @@ mod review_budgets;
 mod revise;
 mod revoke;
 mod runs;
+mod scale;
 mod set_data;
 mod set_ownership_rule;
 mod set_pool;
@@ -105,6 +106,7 @@ pub use preempt::PlannedEntitlements;
 pub use refusal::Refusal;
 pub use reschedule::Reschedule;
 pub use revise::Revise;
+pub use scale::{Scale, ScaleStep};
 pub use submit_list::Submission;
 pub use tick::Tick;
 
@@ -515,6 +517,9 @@ pub enum Command {
         /// All such nodes.
         nodes: std::collections::BTreeSet<NodeName>,
     },
+    /// Requests nodes for a workload, or releases them.
+    #[n(98, level = 7)]
+    Scale(Box<Scale>),
 }
 
 /// The condition for a change, so that nobody overwrites what they have not seen.

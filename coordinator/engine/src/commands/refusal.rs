@@ -288,6 +288,12 @@ pub enum Refusal {
         /// The limit.
         limit: usize,
     },
+    /// The request for nodes is outdated.
+    #[error("request for nodes rejected: {why}")]
+    StaleScaleUp {
+        /// The change that made it outdated.
+        why: String,
+    },
 }
 
 fn known_clusters(known: &[ClusterName]) -> String {

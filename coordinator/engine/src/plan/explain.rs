@@ -5,6 +5,7 @@ use protocol::ids::{UnixMs, WorkloadKey};
 use protocol::placement::all_members;
 use protocol::resources::Span;
 
+use crate::autoscaling;
 use crate::capacity::Capacity;
 use crate::commands::forget::is_abandoned;
 use crate::lifecycle::Phase;
@@ -15,8 +16,8 @@ use crate::plan::warnings::permanent_obstacles;
 use crate::queue::SchedulingPass;
 use crate::state::planner_memory::PlannerMemory;
 use crate::state::reasons::{
-    AwaitedEnd, Basis, Explanation, Grouped, Obstacle, ReservationHolder, Reserved, WaitCause, WaitRule, Waiting,
-    state_text,
+    AwaitedEnd, Basis, Explanation, Grouped, Obstacle, QuotaBound, ReservationHolder, Reserved, WaitCause, WaitRule,
+    Waiting, state_text,
 };
 use crate::state::{Attempt, DrainEffect, ElasticSize, State, TimelineEntry, TimelineEvent, Workload};
 
@@ -61,6 +62,7 @@ pub fn explain_workload(
         phase: workload.phase,
         summary: [
             Some(budget.map_or_else(|| summary(workload, waiting.as_ref(), now), |budget| format!("queued: {budget}"))),
+            waiting.as_ref().and_then(|waiting| growth(state, (capacity, memory), workload, waiting, now)),
             awaited_victims(state, workload, now).filter(|_| !awaits_others(waiting.as_ref())),
             time_left(workload, now),
             time_limit(workload, now),
@@ -108,11 +110,37 @@ fn waiting(
 ) -> Option<Waiting> {
     let capacity = crate::closed_nodes::usable(state, capacity, at);
     let told = SchedulingPass::new(state, &capacity, memory, PlanCache::default(), at).explain(workload)?;
-    // More quota would not help a gang that no cluster could hold.
-    let nowhere = || permanent_obstacles(state, &capacity, &workload.spec);
-    Some(match matches!(told.cause, WaitCause::Quota(_)).then(nowhere).flatten() {
+    let can_grow = autoscaling::is_configured(state);
+    if can_grow
+        && told.cause == WaitCause::Impossible
+        && !autoscaling::placeable(state, &capacity, &[workload], state.now.max(at)).is_empty()
+    {
+        return Some(Waiting { cause: WaitCause::NoRoom, ..told });
+    }
+    // More quota would not help a gang that no cluster could hold. Where clusters can grow, their obstacles are those of
+    // the nodes that they could have.
+    let is_unclear = matches!(told.cause, WaitCause::Quota(_)) || (can_grow && told.cause == WaitCause::Impossible);
+    Some(match is_unclear.then(|| permanent_obstacles(state, &capacity, &workload.spec)).flatten() {
         Some(candidates) => Waiting { cause: WaitCause::Impossible, candidates, lent: vec![], reserved: None, ..told },
         None => told,
+    })
+}
+
+/// Tells a workload that lacks capacity which nodes are on their way, or why none are.
+fn growth(
+    state: &State,
+    (capacity, memory): (&Capacity, &PlannerMemory),
+    workload: &Workload,
+    waiting: &Waiting,
+    now: UnixMs,
+) -> Option<String> {
+    let lacks_capacity = match &waiting.cause {
+        WaitCause::Quota(shortfall) => shortfall.bound == QuotaBound::Entitlement,
+        cause => matches!(cause, WaitCause::NoRoom | WaitCause::BehindOthers { .. } | WaitCause::Impossible),
+    };
+    (lacks_capacity && autoscaling::is_configured(state)).then(|| {
+        let capacity = crate::closed_nodes::usable(state, capacity, now);
+        autoscaling::describe(state, (&capacity, memory), workload, now).join("; ")
     })
 }
 

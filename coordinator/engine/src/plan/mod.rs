@@ -21,11 +21,12 @@ use std::collections::BTreeMap;
 
 use protocol::ids::{Uid, UnixMs, WorkloadKey};
 
+use crate::autoscaling;
 use crate::capacity::Capacity;
-use crate::commands::{Binding, DrainEnd, GrantCredit, Growth, IdleEnd, Preemption, Tick};
+use crate::commands::{Binding, DrainEnd, GrantCredit, Growth, IdleEnd, Preemption, Scale, Tick};
 use crate::queue::{PassOutcome, SchedulingPass};
 use crate::state::State;
-use crate::state::reasons::Waiting;
+use crate::state::reasons::{WaitCause, Waiting};
 
 pub use crate::capacity::{FRESH_MS, IDLE_AFTER_MS, IDLE_PERCENT};
 pub use crate::placement::plan_cache::PlanCache;
@@ -62,6 +63,8 @@ pub struct Plan {
     pub growths: Vec<Growth>,
     /// Pools whose entitlement is raised, or not any more, after everything else is committed.
     pub credit_grants: Vec<GrantCredit>,
+    /// Requests for nodes and their releases, in the order in which they must be committed, after the bindings.
+    pub scalings: Vec<Scale>,
     /// Attempts that end because their GPUs are idle.
     pub idle: Vec<IdleEnd>,
     /// Attempts that end because their clusters are drained.
@@ -149,7 +152,8 @@ pub(crate) fn make_plan(
     pass.run(limits.bindings);
     let (credit_grants, credit) = pass.grant_credit();
     let growths = pass.grow();
-    let waiting = pass.explain_queues(limits.explained);
+    let is_complete = !pass.is_cut_short();
+    let mut waiting = pass.explain_queues(limits.explained);
     let PassOutcome { bindings, preemptions, memory: mut next, cache: kept } = pass.finish();
     *cache = kept;
     cache.closed_nodes = closed_nodes;
@@ -157,7 +161,10 @@ pub(crate) fn make_plan(
     let (idle, idle_since) = idle::idle_attempts(state, capacity, &memory.idle_since, now);
     next.credit = credit;
     next.idle_since = idle_since;
+    let scalings = if is_complete { autoscaling::plan(state, &usable, &bindings, &mut next, now) } else { vec![] };
+    count_on_growth(state, &usable, &mut waiting, now);
     Plan {
+        scalings,
         bindings,
         preemptions,
         growths,
@@ -171,5 +178,17 @@ pub(crate) fn make_plan(
         timeouts: state.out_of_time(now).take(TIMEOUTS).map(|workload| (workload.key.clone(), workload.uid)).collect(),
         memory: next,
         waiting,
+    }
+}
+
+/// Corrects the cause of the gangs that only a cluster which has grown could hold.
+fn count_on_growth(state: &State, capacity: &Capacity, waiting: &mut BTreeMap<Uid, Waiting>, now: UnixMs) {
+    if !autoscaling::is_configured(state) {
+        return;
+    }
+    let impossible = waiting.iter().filter(|(_, waiting)| waiting.cause == WaitCause::Impossible);
+    let workloads: Vec<_> = impossible.filter_map(|(uid, _)| state.workload_by_uid(*uid)).collect();
+    for uid in autoscaling::placeable(state, capacity, &workloads, now) {
+        waiting.entry(uid).and_modify(|waiting| waiting.cause = WaitCause::NoRoom);
     }
 }

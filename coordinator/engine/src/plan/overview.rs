@@ -8,6 +8,7 @@ use protocol::pool::{Amounts, Resource};
 use super::pools::{PoolSummary, gpus_on, pools};
 use super::{Backlog, PlanCache, PlannerMemory};
 use crate::activity::{candidate_nodes, is_idle_on};
+use crate::autoscaling::{self, Offer, PossibleFleet};
 use crate::capacity::{Capacity, ClusterCapacity};
 use crate::queue::SchedulingPass;
 use crate::state::State;
@@ -39,7 +40,10 @@ pub fn overview(state: &State, capacity: &Capacity, at: UnixMs) -> Overview {
     let usable = crate::closed_nodes::usable(state, capacity, at);
     let memory = PlannerMemory::default();
     let entitled = |pool: &PoolName| pools.get(pool).map_or(0, |summary| summary.entitled.of(&Resource::Gpu));
-    let backlogs = SchedulingPass::new(state, &usable, &memory, PlanCache::default(), at).backlogs(entitled);
+    // A gang for which nodes could be added is not unplaceable.
+    let grown = autoscaling::is_configured(state).then(|| PossibleFleet::new(state, &usable, Offer::Declared, at));
+    let possible = grown.as_ref().map_or(&*usable, |fleet| &fleet.capacity);
+    let backlogs = SchedulingPass::new(state, possible, &memory, PlanCache::default(), at).backlogs(entitled);
     let is_connected = |name| state.clusters.get(name).is_some_and(|cluster| cluster.lost_since.is_none());
     let frames = capacity.clusters.iter().filter(|(name, _)| is_connected(*name));
     let allocations = frames.map(|(name, frame)| (name.clone(), allocations(state, name, frame, at))).collect();

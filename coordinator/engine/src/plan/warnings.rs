@@ -2,6 +2,7 @@
 
 use protocol::workload::{Framework, GroupNeed, WorkloadSpec};
 
+use crate::autoscaling::{self, PossibleFleet};
 use crate::capacity::{Capacity, ClusterCapacity, NodeCapacity};
 use crate::placement::clusters::{ModelOrder, TargetCluster};
 use crate::placement::filters::members_on_empty;
@@ -46,11 +47,13 @@ pub fn quick_warnings(state: &State, capacity: &Capacity, spec: &WorkloadSpec) -
     (is_certain && surely_fits(state, capacity, &requirements, framework, &spec.gang())).then_some(warnings)
 }
 
-/// Returns the obstacle of each cluster if none could hold the gang even if it were empty. Returns
+/// Returns the obstacle of each cluster if none could hold the gang even if it were empty and fully grown. Returns
 /// `None` if one could, or if that is unknown.
 pub(crate) fn permanent_obstacles(state: &State, capacity: &Capacity, spec: &WorkloadSpec) -> Option<Vec<Candidate>> {
     let (framework, gang) = (spec.framework().ok()?, spec.gang());
     let requirements = Requirements::of(state, spec).ok()?;
+    let grown = autoscaling::is_configured(state).then(|| PossibleFleet::for_spec(state, capacity, spec));
+    let capacity = grown.as_ref().map_or(capacity, |fleet| &fleet.capacity);
     match surely_fits(state, capacity, &requirements, framework, &gang) {
         true => None,
         false => evaluate_all(state, capacity, &requirements, framework, &gang),
@@ -207,7 +210,7 @@ mod tests {
                 let name = ClusterName::new("c").unwrap();
                 let region = Region::new("r").unwrap();
                 let info = ClusterInfo { name: name.clone(), region, frameworks: vec![Framework::Batch], fences, secrets: true, manifests: vec![],
-    prices: vec![], separates_jobs: false, features: Default::default(), kinds: Default::default(),};
+    prices: vec![], separates_jobs: false, autoscaling: None, features: Default::default(), kinds: Default::default(),};
                 let join = Command::Join {
                     info, incarnation: Incarnation(1), last_command: CommandNumber(0), attempts: vec![],
                 };

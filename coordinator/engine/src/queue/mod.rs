@@ -1,8 +1,9 @@
 //! Scheduling of queued workloads. A plan makes one pass over the queues. The caller turns its decisions into
 //! commands, which are checked again when they are applied.
 //!
-//! 1. **Claims** (`claims`): gangs for which capacity was freed start there. Nobody else gets any of it. Then `serving`
-//!    workloads get the members that they lack, within their pools' entitlements.
+//! 1. **Claims** (`claims`): gangs for which capacity was freed start there. Nobody else gets any of it. The same
+//!    goes for nodes that were requested for a gang (`arrivals`). Then `serving` workloads get the members that they
+//!    lack, within their pools' entitlements.
 //! 2. **Entitled work** (`turns`), in the `order` of pools and queues. A gang within its pool's entitlement gets the
 //!    best cluster (`candidates`). If none has room, it gets a claim where attempts are ending or can be preempted
 //!    (`preemption`). Failing that, the first such gang of each pool gets nodes reserved (`reservations`).
@@ -27,6 +28,7 @@
 //! | claim | An exact placement that is being freed for a gang |
 //! | frame, row | The latest capacity report of a cluster, and the index of a node in it |
 
+mod arrivals;
 pub(crate) mod backlog;
 mod candidates;
 mod claims;
@@ -39,6 +41,7 @@ pub(crate) mod estimates;
 mod evaluations;
 pub(crate) mod fleet_usage;
 mod models;
+mod node_market;
 mod order;
 mod outlook;
 mod preemption;
@@ -48,6 +51,7 @@ mod reservations;
 mod reserve;
 mod review;
 pub(crate) mod room;
+pub(crate) mod scale_up;
 mod serving;
 mod survey;
 mod turns;
@@ -84,6 +88,7 @@ use users::Users;
 /// One pass over all queues.
 pub(crate) struct SchedulingPass<'a> {
     context: PlanContext<'a>,
+    capacity: &'a Capacity,
     /// The memory of the last plan.
     memory: &'a PlannerMemory,
     /// The memory for the next one, as far as no other field has it.
@@ -119,6 +124,8 @@ pub(crate) struct SchedulingPass<'a> {
     /// The workload about which somebody asks. The pass ends if it is placed, and its search is never postponed.
     focus: Option<&'a QueueEntry>,
     max_bindings: usize,
+    /// True if the pass decides on requests for nodes, and binds nothing.
+    is_scaling: bool,
     /// The workloads of `bindings`. In the state they are still queued.
     placed: BTreeSet<Uid>,
     /// How many tasks of each parent's window are among them.
@@ -162,6 +169,7 @@ impl<'a> SchedulingPass<'a> {
         let has_gpu_taints = placer.targets.values().any(|target| target.profiles().has_gpu_taints());
         Self {
             context,
+            capacity,
             memory,
             next: memory.successor(state.level, context.now),
             has_arm,
@@ -185,6 +193,7 @@ impl<'a> SchedulingPass<'a> {
             contended: BTreeSet::new(),
             focus: None,
             max_bindings: 0,
+            is_scaling: false,
             placed: BTreeSet::new(),
             placed_of_window: BTreeMap::new(),
             bindings: vec![],
@@ -197,7 +206,9 @@ impl<'a> SchedulingPass<'a> {
     /// bindings.
     pub(crate) fn run(&mut self, max_bindings: usize) {
         self.max_bindings = max_bindings;
+        let arrived = self.hold_arrivals();
         self.restore_claims();
+        self.start_on_arrivals(&arrived);
         self.grow_serving(false);
         self.serve_entitled();
         self.lend_idle_capacity();
@@ -227,9 +238,7 @@ impl<'a> SchedulingPass<'a> {
 
     /// Asks for a plan at this time, even if nothing changes until then.
     fn plan_again_at(&mut self, at: UnixMs) {
-        let at = at.max(UnixMs(self.context.now.0.saturating_add(1)));
-        let next = &mut self.next.local.next_plan;
-        *next = Some(next.map_or(at, |earlier| earlier.min(at)));
+        self.next.plan_again_at(at);
     }
 
     pub(crate) fn finish(mut self) -> PassOutcome {

@@ -18,7 +18,7 @@ use crate::placement::requirements::Requirements;
 use crate::quota::admission::AdmissionRequest;
 use crate::state::reasons::WaitCause;
 use crate::state::usage::needs;
-use crate::state::{AvoidedPlaces, EquivalenceClass, QueueEntry, QueueKey, Workload};
+use crate::state::{Avoided, AvoidedPlaces, EquivalenceClass, QueueEntry, QueueKey, Workload};
 
 /// A workload that is being placed.
 pub(super) struct PlacementRequest<'a> {
@@ -115,6 +115,11 @@ impl<'a> SchedulingPass<'a> {
             self.has_facts && targets.values().any(|target| !target.repulsions(workload, &class.gang).is_empty());
         let mut avoids = workload.avoids(self.context.now);
         let is_typical = avoids.is_empty() && !is_repelled;
+        if self.is_scaling {
+            // A first failure may be chance, such as a restart of the agent. A minute's wait costs less than new nodes.
+            let is_lasting = |avoided: &Avoided| avoided.failures > 1 || avoided.is_refusal;
+            avoids.nodes.values_mut().for_each(|nodes| nodes.retain(|_, avoided| is_lasting(avoided)));
+        }
         self.quarantines.add_to(&mut avoids, workload);
         let position = QueueKey::of(workload);
         let end = self.reservations.expected_end(self.context, workload);

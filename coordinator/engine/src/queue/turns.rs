@@ -240,7 +240,7 @@ impl<'a> SchedulingPass<'a> {
     }
 
     /// Takes a turn with the workload's request, unless it is not ready or has got capacity already.
-    fn with_request(
+    pub(super) fn with_request(
         &mut self,
         queued: Queued<'a>,
         turn: impl FnOnce(&mut Self, &PlacementRequest<'a>) -> Next,

@@ -36,6 +36,7 @@ mod refusals;
 mod restored;
 mod returned;
 mod runs;
+mod scale_ups;
 mod serving;
 mod stopping;
 mod suspects;
@@ -88,6 +89,7 @@ pub(crate) use queue_entry::{EquivalenceClass, Family, PoolClasses, QueueEntry, 
 pub use refusals::{MAX_REFUSED_NODES, Refusals};
 pub use restored::{Restored, SKIPPED_ENTRIES, Stray};
 pub use runs::{Run, Runs, SkipReason};
+pub use scale_ups::{FIRST_PAUSE_MS, MAX_PAUSE_MS, MAX_SCALE_UPS, Pause, ScaleUp, ScaleUps};
 pub use stopping::Stopping;
 pub use suspects::{
     FAILURE_MEMORY_MS, MAX_QUARANTINE_MS, MAX_SUSPECTS, NodeFailure, QUARANTINE_MS, Quarantine, Suspect, Suspects,
@@ -177,6 +179,9 @@ pub struct State {
     /// Who held which GPUs when.
     #[n(29, default, level = 7)]
     pub accounts: crate::accounting::Accounts,
+    /// The requests for nodes that don't exist yet.
+    #[n(30, default, level = 7)]
+    pub scale_ups: Arc<ScaleUps>,
     /// Indices of `workloads`, derived from it.
     #[n(skip)]
     pub(crate) indices: Indices,

@@ -62,6 +62,10 @@ pub(crate) struct LocalMemory {
     /// The feature level at the last plan.
     pub(crate) level: Level,
     pub(crate) next_plan: Option<UnixMs>,
+    /// No plan searches for growth before this time.
+    pub(crate) next_scale_search: Option<UnixMs>,
+    /// Since when those searches have lacked the capacity of some cluster.
+    pub(crate) lacks_frames_since: Option<UnixMs>,
     pub(crate) sweep: Sweep,
     pub(crate) earmarks: OrdMap<Uid, Arc<Earmark>>,
     /// Since when gangs with victims have fitted elsewhere.
@@ -172,7 +176,12 @@ impl PlannerMemory {
             at: now,
             consolidated_at: self.consolidated_at,
             consolidation_from: self.consolidation_from.clone(),
-            local: LocalMemory { level, ..LocalMemory::default() },
+            local: LocalMemory {
+                level,
+                next_scale_search: self.local.next_scale_search,
+                lacks_frames_since: self.local.lacks_frames_since,
+                ..LocalMemory::default()
+            },
             ..Self::new(self.reclaim_after_ms)
         }
     }
@@ -222,6 +231,12 @@ impl PlannerMemory {
     /// Returns when a plan may decide more although nothing has changed: a delay ends, or searches go on.
     pub fn next_plan(&self) -> Option<UnixMs> {
         self.local.next_plan
+    }
+
+    /// Asks for a plan at this time, even if nothing changes until then.
+    pub(crate) fn plan_again_at(&mut self, at: UnixMs) {
+        let at = at.max(self.at.plus(1));
+        self.local.next_plan = Some(self.local.next_plan.map_or(at, |earlier| earlier.min(at)));
     }
 
     /// Returns the gangs for which capacity is being freed, with their future placements.

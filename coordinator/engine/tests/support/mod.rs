@@ -51,6 +51,7 @@ pub fn info(name: &str, region: &str) -> ClusterInfo {
         manifests: vec![],
         prices: vec![],
         separates_jobs: false,
+        autoscaling: None,
         features: Default::default(),
         kinds: Default::default(),
     }

@@ -72,6 +72,7 @@ fn state() -> State {
         manifests: vec![],
         prices: vec![],
         separates_jobs: false,
+        autoscaling: None,
         features: Default::default(),
         kinds: Default::default(),
     };

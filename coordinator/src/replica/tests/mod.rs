@@ -153,6 +153,7 @@ impl Three {
             manifests: vec![],
             prices: vec![],
             separates_jobs: false,
+            autoscaling: None,
             features: Default::default(),
             kinds: Default::default(),
         };

@@ -185,9 +185,8 @@ pub(super) async fn check_all_exist(
     manifests: &Manifests,
 ) -> Result<Option<String>, AttemptState> {
     let mut uid = None;
-    // Pods run on without their other companions, but they lose their shared memory with a ComputeDomain.
-    let domains = manifests.companions.iter().filter(|one| one.kind == Kind::ComputeDomain);
-    for manifest in domains.chain(&manifests.objects) {
+    let vital = manifests.companions.iter().filter(|one| Kind::VITAL_COMPANIONS.contains(&one.kind));
+    for manifest in vital.chain(&manifests.objects) {
         let found = get(context, &manifests.namespace, manifest.kind, &manifest.name).await?;
         let Some(found) = found.filter(|found| is_own(context, found)) else {
             context.expect_late_objects();

@@ -40,10 +40,11 @@ pub(super) use binding::can_follow_plan;
 pub use error::ManifestError;
 pub(super) use grace::grace_seconds;
 pub use layout::{Guard, Manifests, NamespaceRules, PodSecurity};
+pub(super) use names::hash;
 pub(super) use native::{
     ClassSubstitutes, generated_name, needed_names, preferred_name, priority_classes, revision_mark,
 };
-pub(super) use nodes::{PREFERRED, REQUIRED, narrowed, node_term, without_nodes};
+pub(super) use nodes::{PREFERRED, REQUIRED, keep_node, narrowed, node_term, toleration, without_nodes};
 pub(super) use resized_cluster::{pods_named_for_deletion, resized_cluster};
 pub(super) use revised::{revised, with_counts_of};
 pub(super) use spark::{DRIVER_CONTAINER, deletes_executors};

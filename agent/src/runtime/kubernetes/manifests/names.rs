@@ -33,7 +33,7 @@ pub(super) fn object_name(key: &WorkloadKey, attempt: AttemptId, part: &str, lim
     format!("{}{tail}", head.trim_end_matches('-'))
 }
 
-pub(super) fn hash(text: &str) -> String {
+pub(in crate::runtime::kubernetes) fn hash(text: &str) -> String {
     let digest = ring::digest::digest(&ring::digest::SHA256, text.as_bytes());
     let mut hex: String = digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
     hex.truncate(HASH_DIGITS);

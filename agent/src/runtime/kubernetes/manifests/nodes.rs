@@ -78,7 +78,7 @@ pub(super) fn prefer_nodes<'a>(affinity: &mut Value, nodes: impl Iterator<Item =
 }
 
 /// Protects the pods of a template from the scale-down of autoscalers, unless its annotations say otherwise.
-pub(super) fn keep_node(template: &mut Value) {
+pub(in crate::runtime::kubernetes) fn keep_node(template: &mut Value) {
     let annotations = map(&mut template["metadata"]["annotations"]);
     for (key, value) in KEEP_NODE {
         annotations.entry(key).or_insert_with(|| json!(value));
@@ -217,7 +217,7 @@ impl Layout<'_> {
     }
 }
 
-fn toleration(Toleration { key, value, effect }: Toleration) -> Value {
+pub(in crate::runtime::kubernetes) fn toleration(Toleration { key, value, effect }: Toleration) -> Value {
     let operator = if value.is_some() { "Equal" } else { "Exists" };
     let fields = [("key", key), ("operator", Some(operator.to_owned())), ("value", value), ("effect", effect)];
     fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()

@@ -124,6 +124,15 @@ rules:
   - apiGroups: [admissionregistration.k8s.io]
     resources: [validatingadmissionpolicies, validatingadmissionpolicybindings]
     verbs: [get]
+  {{- if .Values.agent.provisioningRequests }}
+  # Asks the Cluster Autoscaler for nodes.
+  - apiGroups: [autoscaling.x-k8s.io]
+    resources: [provisioningrequests]
+    verbs: [create, delete, list]
+  - apiGroups: [""]
+    resources: [podtemplates]
+    verbs: [create, delete, list]
+  {{- end }}
   # Creates missing namespaces of workloads. With --keep-namespaces `create` can be removed.
   - apiGroups: [""]
     resources: [namespaces]

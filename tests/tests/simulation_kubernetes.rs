@@ -37,6 +37,14 @@ fn lost_peers_cost_no_retries() {
 }
 
 #[test]
+fn new_leaders_and_agents_buy_nothing_twice() {
+    for seed in 0..SEEDS / 2 {
+        let report = run_with(seed, false, Some(Hazard::ScaleFromZero));
+        assert!(report.violation.is_none(), "{}", told(&report));
+    }
+}
+
+#[test]
 fn the_same_seed_gives_the_same_hash() {
     for seed in 0..3 {
         assert_eq!(run(seed, false), run(seed, false));

@@ -10,6 +10,7 @@ mod ageing;
 mod api;
 mod arrays;
 mod attempts;
+mod autoscaling;
 mod backup;
 mod bad_starts;
 mod balancer;
@@ -238,6 +239,7 @@ const TESTS: &[(&str, Test)] = &[
     ("releases::old_data_opens_completely", releases::data_opens),
     ("releases::old_metrics_still_exist", releases::metrics_remain),
     ("releases::old_flags_still_exist", releases::flags_remain),
+    ("autoscaling::short_delivery_moves_gang_to_next_cluster", autoscaling::short_delivery_moves_on),
     ("clouds::gpu_jobs_run_on_matching_nodes", clouds::run_gpu_jobs),
     ("rights::checker_detects_missing_and_unused_permissions", rights::finds_faults),
     ("tokens::signatures_verify_against_published_keys", tokens::signatures_verify_against_published_keys),

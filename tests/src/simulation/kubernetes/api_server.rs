@@ -203,7 +203,13 @@ pub(super) fn answer(
             match store.get(&key) {
                 Some(_) => refusal(409, "AlreadyExists"),
                 None if call.is_dry_run => (201, call.body.clone()),
-                None => (201, Value::clone(&store.create(key, call.body.clone(), creator, now_us))),
+                None => {
+                    let mut object = call.body.clone();
+                    if place.plural == "pods" {
+                        object["status"] = json!({"phase": "Pending"});
+                    }
+                    (201, Value::clone(&store.create(key, object, creator, now_us)))
+                }
             }
         }
         ("PUT" | "PATCH", Some(name)) => {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
+use super::autoscaler::is_repelled;
 use super::store::{FOREGROUND, Key, Store, date, finalizers, is_terminating, text};
 
 /// The finalizer with which the Job controller keeps pods that it has not counted yet.
@@ -132,7 +133,9 @@ fn schedule(store: &mut Store, now_us: u64) {
     for (key, pod) in waiting {
         let is_gated = !pod["spec"]["schedulingGates"][0].is_null();
         let pinned = text(&pod, PINNED);
-        let Some(node) = ready.iter().find(|node| !is_gated && (pinned.is_empty() || *node == pinned)) else {
+        let suits =
+            |node: &&String| !is_gated && (pinned.is_empty() || *node == pinned) && !is_repelled(store, &pod, node);
+        let Some(node) = ready.iter().find(suits) else {
             let reason = if is_gated { "SchedulingGated" } else { "Unschedulable" };
             let condition = json!({"type": "PodScheduled", "status": "False", "reason": reason, "message": reason});
             store.update(&key, |pod| pod["status"]["conditions"] = json!([condition]));

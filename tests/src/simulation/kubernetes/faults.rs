@@ -67,11 +67,19 @@ pub enum Hazard {
     /// Members lose their peers, and there are no other faults. So the agents see every cause, and no such failure may
     /// count against a workload.
     LostPeers,
+    /// The cluster has no nodes until an autoscaler buys some, and only agents and the coordinator have faults.
+    ScaleFromZero,
 }
 
 /// All hazards.
-pub const HAZARDS: [Hazard; 5] =
-    [Hazard::ForcedDeletion, Hazard::RestoredServer, Hazard::TwinFederation, Hazard::LateCreate, Hazard::LostPeers];
+pub const HAZARDS: [Hazard; 6] = [
+    Hazard::ForcedDeletion,
+    Hazard::RestoredServer,
+    Hazard::TwinFederation,
+    Hazard::LateCreate,
+    Hazard::LostPeers,
+    Hazard::ScaleFromZero,
+];
 
 /// The hazards that seeds don't have yet, because the agent can't bear them, with the reasons.
 pub const SWITCHED_OFF: &[(Hazard, &str)] = &[];
@@ -85,6 +93,7 @@ pub(super) struct Schedule {
     pub has_twin: bool,
     pub has_late_creates: bool,
     pub has_only_lost_peers: bool,
+    pub scales_from_zero: bool,
     /// The longest time that a program runs, in µs.
     pub longest_us: u64,
 }
@@ -93,6 +102,9 @@ impl Schedule {
     /// Draws the faults. With a hazard, the seed has that one.
     pub fn new(random: &mut Random, agents: usize, nodes: usize, hazard: Option<Hazard>) -> Self {
         let calm_us = random.between(8, 16) * SECOND;
+        if hazard == Some(Hazard::ScaleFromZero) {
+            return Self::from_zero(random, agents, calm_us);
+        }
         let mut faults: Vec<(u64, Fault)> = (0..random.between(4, 12))
             .map(|_| (random.between(FIRST_US, calm_us), fault(random, agents, nodes)))
             .collect();
@@ -121,7 +133,27 @@ impl Schedule {
         faults.sort_by_key(|(at_us, _)| *at_us);
         // A lost node matters while its containers run.
         let longest_us = if forced || has_only_lost_peers { 15 } else { 5 } * SECOND;
-        Self { faults, calm_us, has_twin, has_late_creates, has_only_lost_peers, longest_us }
+        Self { faults, calm_us, has_twin, has_late_creates, has_only_lost_peers, scales_from_zero: false, longest_us }
+    }
+
+    /// Leaves out the faults after which a workload rightly needs other nodes than it had.
+    fn from_zero(random: &mut Random, agents: usize, calm_us: u64) -> Self {
+        let mut faults: Vec<_> =
+            (0..12).map(|_| (random.between(FIRST_US, calm_us), fault(random, agents, 1))).collect();
+        faults.retain(|(_, fault)| {
+            !matches!(fault, Fault::DeleteJob | Fault::DeletePod | Fault::DeleteLease | Fault::CutNode { .. })
+        });
+        faults.push((random.between(calm_us / 2, calm_us), Fault::RestartCoordinator));
+        faults.sort_by_key(|(at_us, _)| *at_us);
+        Self {
+            faults,
+            calm_us,
+            has_twin: false,
+            has_late_creates: false,
+            has_only_lost_peers: false,
+            scales_from_zero: true,
+            longest_us: 10 * SECOND,
+        }
     }
 }
 

@@ -19,6 +19,7 @@ const ONE_ACTS: &str = "only one replica of an agent acts, and none after anothe
 const OTHERS: &str = "nothing that belongs to others is touched";
 const TRUE_END: &str = "a workload succeeds only if all its members did";
 pub(super) const OWN_FAILURES: &str = "only a program's own failures count against its retries";
+pub(super) const BOUGHT_ONCE: &str = "no node is bought twice";
 pub(super) const DONE_IN_TIME: &str = "once faults stop, all work ends and leaves nothing behind";
 
 /// The judge of one seed.

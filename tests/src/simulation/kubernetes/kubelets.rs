@@ -13,6 +13,8 @@ use crate::simulation::random::Random;
 const MS: u64 = 1_000;
 /// The label with a pod's attempt.
 pub(super) const ATTEMPT: &str = "tidewater.dev/attempt";
+/// The label of all nodes.
+pub(super) const PRODUCT: (&str, &str) = ("nvidia.com/gpu.product", "NVIDIA-H100-80GB-HBM3");
 /// The exit code of a container that was killed.
 const KILLED: i64 = 137;
 /// The time after which a node without contact counts as not ready, in µs.
@@ -75,7 +77,7 @@ impl Node {
         json!({
             "apiVersion": "v1",
             "kind": "Node",
-            "metadata": {"labels": {"nvidia.com/gpu.product": "NVIDIA-H100-80GB-HBM3"}},
+            "metadata": {"labels": {PRODUCT.0: PRODUCT.1}},
             "spec": {},
             "status": {
                 "allocatable": {"cpu": "24", "memory": "64Gi", "nvidia.com/gpu": "4"},

@@ -6,6 +6,7 @@
 //! ([`virtual_time`]). Guards in pods and devices that claims allocate are not simulated.
 
 mod api_server;
+mod autoscaler;
 mod controllers;
 mod coordinator;
 mod ends;

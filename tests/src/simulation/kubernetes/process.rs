@@ -59,7 +59,7 @@ fn credentials(federation: usize) -> Credentials {
 }
 
 /// The times of the agent, shorter than in production, so that a seed has fewer idle seconds.
-fn config(federation: usize) -> Config {
+fn config(federation: usize, can_grow: bool) -> Config {
     let settings = KubernetesSettings {
         own_namespace: own_namespace(federation),
         start_patience: Duration::from_secs(20),
@@ -89,6 +89,7 @@ fn config(federation: usize) -> Config {
             manifests: vec![],
             prices: vec![],
             separates_jobs: false,
+            autoscaling: can_grow.then(|| Arc::new(super::autoscaler::autoscaling())),
             features: Default::default(),
             kinds: Default::default(),
         },
@@ -155,11 +156,11 @@ impl AgentProcess {
     }
 
     /// Starts the process.
-    pub fn start(&mut self, now_us: u64) {
+    pub fn start(&mut self, now_us: u64, can_grow: bool) {
         let runtime = Builder::new_current_thread().enable_all().build().expect("the machine has a free descriptor");
         let (stop, returned) = (CancellationToken::new(), Arc::<Mutex<Option<String>>>::default());
         runtime.spawn({
-            let (config, stop, returned) = (config(self.federation), stop.clone(), returned.clone());
+            let (config, stop, returned) = (config(self.federation, can_grow), stop.clone(), returned.clone());
             async move {
                 let how = Box::pin(program(config, stop)).await;
                 *returned.lock().unwrap_or_else(PoisonError::into_inner) = Some(how);

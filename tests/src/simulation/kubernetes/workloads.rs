@@ -47,6 +47,9 @@ impl Workload {
         if random.chance(200) {
             groups.push(group("data", 1, 0));
         }
+        if schedule.scales_from_zero {
+            groups = vec![group("workers", first + 1, 4)];
+        }
         let members = groups.iter().map(GroupSpec::least).sum();
         let batch = BatchSpec { command: vec!["train".into()], image: Some("image".into()), groups, launcher: None };
         let retries = RetrySpec { limit: RETRIES, backoff: Span(random.between(100, 1_000)) };

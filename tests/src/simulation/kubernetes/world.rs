@@ -11,6 +11,7 @@ use serde_json::json;
 use tokio::sync::oneshot;
 
 use super::api_server::Call;
+use super::autoscaler::Autoscaler;
 use super::controllers;
 use super::coordinator::{Coordinator, TICK_US};
 use super::faults::{Fault, Hazard, Schedule};
@@ -116,6 +117,7 @@ pub(super) struct World {
     pub bad_server_until_us: u64,
     pub slow_leases_until_us: u64,
     pub nodes: Vec<Node>,
+    pub autoscaler: Option<Autoscaler>,
     pub federations: Vec<Federation>,
     pub agents: Vec<AgentProcess>,
     /// By agent.
@@ -149,7 +151,8 @@ impl World {
             late_watches_until_us: 0,
             bad_server_until_us: 0,
             slow_leases_until_us: 0,
-            nodes: (1..=NODES).map(|n| Node::new(format!("node-{n}"))).collect(),
+            autoscaler: schedule.scales_from_zero.then(Autoscaler::default),
+            nodes: (1..=NODES).filter(|_| !schedule.scales_from_zero).map(|n| Node::new(format!("node-{n}"))).collect(),
             federations: vec![],
             agents: vec![],
             links: vec![],
@@ -310,7 +313,7 @@ impl World {
             WorldEvent::Fault(fault) => self.strike(fault),
             WorldEvent::Start { agent } => {
                 self.judge.tell(self.now_us, &format!("agent {} starts", agent + 1));
-                self.agents[agent].start(self.now_us);
+                self.agents[agent].start(self.now_us, self.autoscaler.is_some());
             }
             WorldEvent::Restore(copy) => {
                 self.judge.tell(self.now_us, "fault: the API server returns to the copy");
@@ -331,6 +334,7 @@ impl World {
 
     fn step(&mut self) {
         controllers::act(&mut self.server, self.now_us);
+        self.autoscale();
         let workloads: Vec<&Workload> = self.federations.iter().flat_map(|f| &f.workloads).collect();
         for node in &mut self.nodes {
             let events = node.act(&mut self.server, self.now_us, &mut self.kubelets, |attempt, pod| {

@@ -147,6 +147,15 @@ impl Federation {
         .await
     }
 
+    /// Kills all agents (`kill -9`).
+    pub fn kill_agents(&mut self) -> Result<()> {
+        for mut agent in self.agents.drain(..) {
+            agent.kill()?;
+            agent.wait()?;
+        }
+        Ok(())
+    }
+
     /// Returns the process IDs of the agents.
     pub fn agents(&self) -> Vec<u32> {
         self.agents.iter().map(Child::id).collect()

@@ -31,6 +31,7 @@ mod quality;
 mod query;
 mod records;
 mod result;
+mod scale_up;
 mod sign_in;
 mod start_latency;
 mod topology;
@@ -80,6 +81,8 @@ enum Name {
     History,
     /// Spans and waits of gangs on two networks, compared with the rule of Kueue
     Topology,
+    /// Eight nodes from zero with Karpenter, compared with a plain Job; purchases after kills
+    ScaleUp,
     /// Waits of the jobs in the Philly trace, by policy
     Waits,
     /// Work that preempted training loops and a Ray Train job lose
@@ -146,6 +149,7 @@ fn main() -> ExitCode {
         Name::Array => array::run(args.quick),
         Name::Records => records::run(args.quick),
         Name::Topology => topology::run(args.quick),
+        Name::ScaleUp => scale_up::run(args.quick),
         Name::History => past::run(args.quick),
         Name::Waits => waits::run(args.quick, args.save),
     };

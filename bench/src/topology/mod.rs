@@ -98,9 +98,17 @@ fn start(
     Ok(Some(nodes))
 }
 
+/// Returns the standard error of the mean of some values, or `None` for a single one.
+fn standard_error(values: &[f64]) -> Option<f64> {
+    let count = values.len() as f64;
+    let mean = values.iter().sum::<f64>() / count;
+    let squares: f64 = values.iter().map(|value| (value - mean).powi(2)).sum();
+    (values.len() > 1).then(|| (squares / (count - 1.0) / count).sqrt())
+}
+
 /// Runs the benchmark.
 pub fn run(quick: bool) -> Result<Figures> {
-    let (seeds, count) = if quick { (1, 500) } else { (8, 5_000) };
+    let (seeds, count) = if quick { (1, 500) } else { (32, 5_000) };
     let columns = ["network", "policy", "mean span", "mean wait s", "above minimum", "false refusals", "µs a search"];
     let mut figures = Figures { table: table(&columns), json: Map::new() };
     let mut ours_in_all = Totals::default();
@@ -110,11 +118,16 @@ pub fn run(quick: bool) -> Result<Figures> {
         let input = ours::Input::of(&network)?;
         let mut ours = Totals::default();
         let mut theirs = Totals::default();
+        // Waits vary so much between replays that only paired differences tell a real gap from chance.
+        let mut extra_waits_s = vec![];
         for seed in 0..seeds {
+            let before = ours.wait_s as f64 - theirs.wait_s as f64;
             let jobs = jobs::generate(&network, count, seed);
             replay(network.clone(), &jobs, &mut ours::Tidewater::new(&input), &mut ours)?;
             replay(network.clone(), &jobs, &mut kueue::Kueue, &mut theirs)?;
+            extra_waits_s.push((ours.wait_s as f64 - theirs.wait_s as f64 - before) / count as f64);
         }
+        figures.json.insert(format!("{name}_extra_wait_error_s"), standard_error(&extra_waits_s).map(round).into());
         for (policy, totals) in [("tidewater", &ours), ("kueue", &theirs)] {
             let span = round(totals.span as f64 / totals.gangs as f64);
             let wait = round(totals.wait_s as f64 / totals.jobs as f64);

@@ -55,6 +55,9 @@ pub fn run(quick: bool) -> Result<Figures> {
         plain.push(runtime.block_on(bench.plain_start(&format!("plain-{round}")))?);
         ours.push(runtime.block_on(bench.start(&format!("ours-{round}")))?);
     }
+    for (key, times) in [("plain_starts_s", &plain), ("starts_s", &ours)] {
+        json.insert(key.into(), times.iter().copied().map(round).collect());
+    }
     let [plain, ours] = [plain, ours].map(|mut times| {
         times.sort_by(f64::total_cmp);
         quantile(&times, 0.5)
@@ -157,6 +160,8 @@ impl Bench<'_> {
     /// Returns the seconds from the creation of a plain Job until all its pods run.
     async fn plain_start(&self, name: &str) -> Result<f64> {
         let cloud = self.cloud(name, STOCK).await?;
+        // Karpenter is slower in its first seconds, so both starts follow the same preparation.
+        let _federation = self.federate(name, &[&cloud], TIMEOUT).await?;
         let jobs = Api::<Job>::namespaced(cloud.plane.client(), NAMESPACE);
         let began = Instant::now();
         jobs.create(&Default::default(), &serde_json::from_value(job("gang", NODES, 8))?).await?;

@@ -17,7 +17,7 @@ pub const PLACEHOLDERS: &str = "tidewater-placeholders";
 pub const MAX_NODE_GROUPS: usize = 32;
 /// The most nodes of a group, which is Kubernetes' own limit for a cluster.
 pub const MAX_GROUP_NODES: u32 = 5_000;
-/// How often a leader repeats a cluster's [`NodeOrder`]s, in ms.
+/// How often a leader repeats a cluster's [`ScaleOrder`]s, in ms.
 pub const ORDERS_REPEAT_MS: u64 = 60_000;
 /// How long an agent keeps asking for nodes without hearing from a leader, in ms.
 pub const ORDERS_EXPIRE_MS: u64 = 5 * ORDERS_REPEAT_MS;
@@ -113,7 +113,7 @@ pub struct GroupDemand {
 /// A leader's request that an agent get nodes for a workload, and keep them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
 #[serde(rename_all = "camelCase")]
-pub struct NodeOrder {
+pub struct ScaleOrder {
     /// The workload.
     pub workload: Uid,
     /// When the leader gives up, by its own clock. It also tells the requests of a workload apart.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use record::Record;
 use serde::{Deserialize, Serialize};
 
-use crate::autoscaling::{Autoscaling, FailedOrder, NodeOrder};
+use crate::autoscaling::{Autoscaling, FailedOrder, ScaleOrder};
 use crate::capacity::CapacityFrame;
 use crate::errors::FailureClass;
 use crate::ids::{
@@ -502,7 +502,7 @@ pub enum CoordinatorMessage {
         /// The leader's term.
         term: Term,
         /// All of them.
-        orders: Vec<NodeOrder>,
+        orders: Vec<ScaleOrder>,
     },
 }
 

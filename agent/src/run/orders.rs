@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use protocol::autoscaling::NodeOrder;
+use protocol::autoscaling::ScaleOrder;
 use protocol::control::{AttemptState, LaunchOrder};
 use protocol::errors::FailureClass;
 use protocol::ids::{AttemptId, CommandNumber, MonotonicMs, NodeName};
@@ -59,7 +59,7 @@ pub enum RuntimeOrder {
     /// Keeps pods that are not pinned off these nodes.
     Cordon(Vec<NodeName>),
     /// Asks the cluster's autoscaler for these nodes.
-    Nodes(Vec<NodeOrder>),
+    Nodes(Vec<ScaleOrder>),
     /// Deletes the record of an attempt.
     Forget(AttemptId),
     /// Requests a full frame from the node role in this process.

@@ -1,7 +1,7 @@
 //! Tells agents which nodes to ask their autoscalers for. Each message has all orders, so none can be missed or repeated.
 
 use engine::state::State;
-use protocol::autoscaling::{FailedOrder, NodeOrder, ORDERS_REPEAT_MS};
+use protocol::autoscaling::{FailedOrder, ORDERS_REPEAT_MS, ScaleOrder};
 use protocol::control::CoordinatorMessage;
 use protocol::ids::MonotonicMs;
 
@@ -13,7 +13,7 @@ const COMPARE_MS: u64 = 100;
 /// What an agent was told in its session.
 #[derive(Debug)]
 pub(super) struct AnnouncedOrders {
-    orders: Vec<NodeOrder>,
+    orders: Vec<ScaleOrder>,
     sent_at: MonotonicMs,
     compared_at: MonotonicMs,
 }

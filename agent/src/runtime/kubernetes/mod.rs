@@ -79,7 +79,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use kube::Client;
-use protocol::autoscaling::{FailedOrder, NodeOrder};
+use protocol::autoscaling::{FailedOrder, ScaleOrder};
 use protocol::control::{AttemptState, LaunchOrder};
 use protocol::ids::{AttemptId, CommandNumber, MonotonicMs, NodeName};
 use tokio::net::TcpListener;
@@ -271,7 +271,7 @@ impl KubernetesRuntime {
     }
 
     /// Sets the nodes that the cluster's autoscaler is to provide.
-    pub fn set_node_orders(&self, orders: Vec<NodeOrder>) {
+    pub fn set_node_orders(&self, orders: Vec<ScaleOrder>) {
         self.shared.scaling.set_orders(orders);
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use protocol::autoscaling::{GroupDemand, NodeOrder};
+use protocol::autoscaling::{GroupDemand, ScaleOrder};
 use protocol::ids::{AttemptNumber, ClusterName, NodeGroupName, Uid, UnixMs};
 use record::Record;
 
@@ -82,9 +82,9 @@ impl State {
     }
 
     /// Returns what a cluster's agent is to ask for.
-    pub fn node_orders(&self, cluster: &ClusterName) -> Vec<NodeOrder> {
+    pub fn node_orders(&self, cluster: &ClusterName) -> Vec<ScaleOrder> {
         let own = self.awaited_scale_ups().into_iter().filter(|(_, open)| open.cluster == *cluster);
-        let order = |(workload, open): (&Workload, &ScaleUp)| NodeOrder {
+        let order = |(workload, open): (&Workload, &ScaleUp)| ScaleOrder {
             workload: workload.uid,
             deadline: open.deadline,
             demands: open.demands.clone(),

@@ -15,7 +15,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use k8s_openapi::api::core::v1::Namespace;
 use kube::Api;
-use protocol::autoscaling::{Autoscaling, FailedOrder, NodeOrder, ORDERS_EXPIRE_MS, PLACEHOLDERS};
+use protocol::autoscaling::{Autoscaling, FailedOrder, ORDERS_EXPIRE_MS, PLACEHOLDERS, ScaleOrder};
 use protocol::control::{AttemptState, GroupPlacement, LaunchOrder};
 use protocol::ids::{AttemptId, NodeName};
 use serde_json::json;
@@ -44,7 +44,7 @@ pub(super) struct Scaling {
 #[derive(Default)]
 struct ScalingState {
     /// With the time of their arrival. `None` until a leader has sent any.
-    orders: Option<(Arc<[NodeOrder]>, Instant)>,
+    orders: Option<(Arc<[ScaleOrder]>, Instant)>,
     /// The nodes of launches, which have no record at first.
     launched: BTreeMap<AttemptId, Vec<NodeName>>,
     failures: Vec<FailedOrder>,
@@ -59,7 +59,7 @@ impl Scaling {
         self.state.lock().expect("no holder of this lock panics")
     }
 
-    pub(super) fn set_orders(&self, orders: Vec<NodeOrder>) {
+    pub(super) fn set_orders(&self, orders: Vec<ScaleOrder>) {
         self.lock().orders = Some((orders.into(), Instant::now()));
         self.changed.notify_one();
     }

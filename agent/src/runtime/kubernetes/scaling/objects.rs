@@ -1,6 +1,6 @@
 //! Lays out the pods that stand for a node.
 
-use protocol::autoscaling::{Autoscaling, FailedOrder, GroupDemand, KARPENTER_SPOT, NodeGroup, NodeOrder};
+use protocol::autoscaling::{Autoscaling, FailedOrder, GroupDemand, KARPENTER_SPOT, NodeGroup, ScaleOrder};
 use protocol::ids::NodeName;
 use protocol::kubernetes::{ARCH, GPU, HOSTNAME, Toleration, is_extended};
 use serde_json::{Map, Value, json};
@@ -23,16 +23,16 @@ const ORPHAN_SECONDS: u64 = 3_600;
 pub(super) struct Demand<'a> {
     /// The stem of its objects' names.
     pub name: String,
-    order: &'a NodeOrder,
+    order: &'a ScaleOrder,
     demand: &'a GroupDemand,
     group: &'a NodeGroup,
 }
 
 impl<'a> Demand<'a> {
     /// Returns the demands of all orders. The leader closes those of groups that have left the fleet file.
-    pub(super) fn all(orders: &'a [NodeOrder], autoscaling: &'a Autoscaling) -> Vec<Self> {
+    pub(super) fn all(orders: &'a [ScaleOrder], autoscaling: &'a Autoscaling) -> Vec<Self> {
         let parts = orders.iter().flat_map(|order| order.demands.iter().map(move |demand| (order, demand)));
-        let known = |(order, demand): (&'a NodeOrder, &'a GroupDemand)| {
+        let known = |(order, demand): (&'a ScaleOrder, &'a GroupDemand)| {
             let group = autoscaling.group(&demand.group)?;
             // Objects are replaced once a wrong declaration has been corrected.
             let declaration = hash(&json!([group.selector, group.taints, group.resources, group.is_spot]).to_string());
@@ -51,7 +51,7 @@ impl<'a> Demand<'a> {
     }
 
     pub(super) fn failure(&self, reason: &str) -> FailedOrder {
-        let NodeOrder { workload, deadline, .. } = *self.order;
+        let ScaleOrder { workload, deadline, .. } = *self.order;
         FailedOrder { workload, deadline, group: self.group.name.clone(), reason: reason.chars().take(500).collect() }
     }
 

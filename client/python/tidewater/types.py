@@ -83,6 +83,7 @@ class WorkloadSpecPlacement(TypedDict, total=False):
     pin: bool
     regions: WorkloadSpecPlacementRegions
     sameClusterAs: str
+    spot: Literal["allow", "never"]
     spread: Literal["none", "nodes"]
     topology: WorkloadSpecPlacementTopology
     zones: WorkloadSpecPlacementZones
@@ -348,6 +349,23 @@ class CapacityGang(TypedDict, total=False):
     within: str
 
 
+class CapacityNodeGroup(TypedDict, total=False):
+    bootTimeMs: int
+    cluster: str
+    gpusPerNode: int
+    held: int
+    incoming: int
+    max: int
+    name: str
+    nodes: int
+    obstacle: str
+    pausedUntil: int
+    possible: int
+    priceMilli: int
+    sku: str
+    spot: bool
+
+
 class CapacityRowGpus(TypedDict, total=False):
     foreign: int
     free: int
@@ -375,4 +393,5 @@ class CapacityRow(TypedDict, total=False):
 class Capacity(TypedDict, total=False):
     cordoned: list[str]
     gang: CapacityGang
+    nodeGroups: list[CapacityNodeGroup]
     rows: list[CapacityRow]

@@ -199,8 +199,21 @@ def topology(data: Any) -> Iterator[Row]:
     for key, network in [("lingjun", "Lingjun's 847 hosts"), ("racks", "64 racks of 18 nodes")]:
         ours, theirs = ([data[f"{key}_{policy}"][name] for name in SPAN_AND_WAIT] for policy in ("tidewater", "kueue"))
         result = "{:.2f} domains and {:,.0f} s; Kueue's rule {:.2f} and {:,.0f} s".format(*ours, *theirs)
+        result += f"; standard error of the difference {data[f'{key}_extra_wait_error_s']:.0f} s"
         met = all(own <= other for own, other in zip(ours, theirs, strict=True))
         yield Row(f"Mean span and wait on {network}, 90% load", result, "no worse", met, in_readme=False)
+
+
+def scale_up(data: Any) -> Iterator[Row]:
+    figure = "Eight simulated nodes from zero with the real Karpenter: time until all pods run, profile `test`"
+    result = f"{data['start_s']:.1f} s; a plain Job {data['plain_start_s']:.1f} s"
+    yield Row(figure, result, "5 s more", data["added_s"] <= 5, in_readme=False)
+    figure = "Surplus nodes after killing leader and agent, and gangs that consolidation evicts"
+    faults = (data["surplus_nodes"], data["gangs_evicted"])
+    yield Row(figure, "{} and {}".format(*faults), "0 and 0", faults == (0, 0), in_readme=False)
+    figure = "Start in a second cluster if the first has 5 of 8 nodes; timeout 45 s, boot 10 s"
+    start = data["second_cluster_start_s"]
+    yield Row(figure, f"{start:.0f} s", "65 s", start <= 65, in_readme=False)
 
 
 def load(name: str) -> Any:
@@ -210,8 +223,8 @@ def load(name: str) -> Any:
 def table(*, all_rows: bool) -> str:
     text = "| Benchmark | Figure | Measured | Target | Met |\n|---|---|---|---|---|\n"
     first = (full, ingest, plan, durable, failover, footprint, quality, landing, topology)
-    for benchmark in (*first, waits, array, code, history):
-        name = benchmark.__name__
+    for benchmark in (*first, scale_up, waits, array, code, history):
+        name = benchmark.__name__.replace("_", "-")
         for row in benchmark(load(name)):
             if all_rows or row.in_readme:
                 met = "yes" if row.met else "**no**"

@@ -29,8 +29,14 @@ pub fn split_time(line: &[u8]) -> (Option<UnixMs>, &[u8]) {
     parse(30).or_else(|| parse(35)).unwrap_or((None, line))
 }
 
+/// Splits a line, after its time, into the name of a member and its text.
+pub fn split_member(line: &[u8]) -> Option<(&str, &[u8])> {
+    let (name, rest) = line.split_at(line.iter().position(|byte| *byte == b' ')?);
+    Some((str::from_utf8(name).ok()?, rest.strip_prefix(b" | ")?))
+}
+
 /// Splits bytes after each newline and each carriage return.
-fn pieces(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub fn pieces(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     bytes.split_inclusive(|byte| matches!(byte, b'\n' | b'\r'))
 }
 

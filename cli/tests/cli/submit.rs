@@ -288,6 +288,27 @@ fn follow_resumes_prematurely_ended_log() {
 }
 
 #[test]
+fn followed_tail_of_a_gang_repeats_nothing() {
+    const AT: &str = "2026-01-01T00:00:09.000000000Z";
+    let mut going_on = workload_with("w", "Running", 1);
+    going_on["status"]["attempts"][0]["endedAt"] = Value::Null;
+    let fake = Fake::start(move |request| {
+        let time = request.asked("timestamps").map_or(String::new(), |_| format!("{AT} "));
+        let log = |lines: &[&str]| lines.iter().map(|line| format!("{time}workers-{line}\n")).collect::<String>();
+        match (request.path.starts_with("/logs/"), request.asked("tailLines")) {
+            (true, Some(_)) => Answer::Stream(vec![(0, log(&["1 | 2", "0 | 2", "1 | 3"]))], End::Well),
+            (true, None) => {
+                Answer::Stream(vec![(0, log(&["0 | 1", "0 | 2", "0 | 3", "1 | 1", "1 | 2", "1 | 3"]))], End::Well)
+            }
+            _ if request.nth < 2 => ok(going_on.clone()),
+            _ => ok(workload_with("w", "Succeeded", 1)),
+        }
+    });
+    let ran = run(&fake.url, &["logs", "w", "-f", "--attempt", "1", "--tail", "1"]);
+    assert_eq!(ran.stdout, "workers-1 | 2\nworkers-0 | 2\nworkers-1 | 3\nworkers-0 | 3\n", "{ran:?}");
+}
+
+#[test]
 fn unavailable_log_warns_and_wait_continues() {
     let warned = Arc::new(OnceLock::new());
     let may_end = warned.clone();

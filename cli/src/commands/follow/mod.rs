@@ -2,19 +2,22 @@
 //! output.
 
 mod observed;
+mod seen_lines;
 mod tasks;
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use protocol::api::WorkloadObject;
-use protocol::ids::WorkloadKey;
+use protocol::ids::{UnixMs, WorkloadKey};
+use protocol::log_excerpt::has_worker_logs;
 use protocol::log_lines::LinePrefix;
 use tidewater_client::{Change, Changes, Client, ClientError, LogQuery, LogWindow, Scope};
 
 use crate::exit::Failure;
 use crate::render::progress;
 use crate::render::workload::{is_terminal, tasks_of};
-use observed::SeenLog;
+use observed::{SeenBytes, SeenLog};
+use seen_lines::{SeenLines, Tail};
 pub use tasks::TaskLogs;
 
 /// The pause before a stream that ended early is opened again. It doubles while there is no new
@@ -119,7 +122,9 @@ async fn logs(
             }
             object = next(&mut changes, key).await?;
         }
-        follow_attempt(client, key, (attempt, worker), window, &mut write).await?;
+        let mut seen = unread(&object, worker, window);
+        follow_attempt(client, key, (attempt, worker), window, &mut seen, &mut write).await?;
+        write(&seen.finish())?;
         window.tail = None;
         if matches!(from, FirstAttempt::Only(_)) {
             return Ok(Sequel::Nothing);
@@ -174,6 +179,20 @@ async fn next(changes: &mut Changes, key: &WorkloadKey) -> anyhow::Result<Worklo
     }
 }
 
+/// Returns the record of a log of which nothing was written yet.
+fn unread(object: &WorkloadObject, worker: Option<u32>, window: LogWindow) -> SeenLog {
+    let spec = &object.spec;
+    let has_members =
+        spec.gang().iter().map(|need| u64::from(need.count)).sum::<u64>() > 1 || spec.elastic().count() > 0;
+    let is_merged = worker.is_none() && !has_worker_logs(spec) && has_members;
+    let now = || UnixMs(UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64));
+    let tail = window.tail.map(|lines| Tail { empty_at: (lines == 0).then(now), keeps_times: window.timestamps });
+    match is_merged || tail.is_some() {
+        true => SeenLog::Lines(SeenLines::new(is_merged, tail)),
+        false => SeenLog::Bytes(SeenBytes::default()),
+    }
+}
+
 /// Follows the log of an attempt to its end. If the connection is lost, the log is read again from
 /// the start, and what was already written is skipped. So it is if the stream ends while the
 /// attempt continues, which happens when a server shuts down.
@@ -182,9 +201,11 @@ async fn follow_attempt(
     key: &WorkloadKey,
     (attempt, worker): (u32, Option<u32>),
     mut window: LogWindow,
+    seen: &mut SeenLog,
     write: &mut impl FnMut(&[u8]) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let (mut seen, mut pause) = (SeenLog::default(), FIRST_PAUSE);
+    window.timestamps |= window.tail.is_some();
+    let mut pause = FIRST_PAUSE;
     loop {
         let mut stream =
             match client.logs_within(key, LogQuery { attempt: Some(attempt), worker, follow: true }, window).await {
@@ -198,7 +219,9 @@ async fn follow_attempt(
             };
         // The tail would be another one next time, and lines before it would be lost.
         window.tail = None;
-        seen.rewind();
+        if stream.is_some() {
+            seen.rewind();
+        }
         while let Some(stream) = &mut stream {
             match stream.next().await {
                 Ok(Some(chunk)) => {

@@ -5,29 +5,60 @@
 
 use std::borrow::Cow;
 
+use super::seen_lines::SeenLines;
+
 /// The number of bytes by which a log is recognised.
 const HEAD_BYTES: usize = 4096;
 
+/// Only a log that is merged or begins with a tail is held back until the end of each line.
+pub enum SeenLog {
+    Bytes(SeenBytes),
+    Lines(SeenLines),
+}
+
+impl SeenLog {
+    pub fn is_empty(&self) -> bool {
+        match self {
+            Self::Bytes(seen) => seen.length == 0,
+            Self::Lines(seen) => seen.is_empty(),
+        }
+    }
+
+    /// Notes that the next chunk is the first of the log.
+    pub fn rewind(&mut self) {
+        match self {
+            Self::Bytes(seen) => seen.position = 0,
+            Self::Lines(seen) => seen.rewind(),
+        }
+    }
+
+    /// Returns what must be written for the next chunk.
+    pub fn take<'a>(&mut self, chunk: &'a [u8]) -> Cow<'a, [u8]> {
+        match self {
+            Self::Bytes(seen) => seen.take(chunk),
+            Self::Lines(seen) => seen.take(chunk).into(),
+        }
+    }
+
+    /// Returns what must be written at the end of the log.
+    pub fn finish(self) -> Vec<u8> {
+        match self {
+            Self::Bytes(_) => vec![],
+            Self::Lines(mut seen) => seen.finish(),
+        }
+    }
+}
+
 #[derive(Default)]
-pub struct SeenLog {
+pub struct SeenBytes {
     head: Vec<u8>,
     length: usize,
     /// The number of bytes since the log was last opened.
     position: usize,
 }
 
-impl SeenLog {
-    pub fn is_empty(&self) -> bool {
-        self.length == 0
-    }
-
-    /// Notes that the next chunk is the first of the log.
-    pub fn rewind(&mut self) {
-        self.position = 0;
-    }
-
-    /// Returns what must be written for the next chunk.
-    pub fn take<'a>(&mut self, chunk: &'a [u8]) -> Cow<'a, [u8]> {
+impl SeenBytes {
+    fn take<'a>(&mut self, chunk: &'a [u8]) -> Cow<'a, [u8]> {
         let known = self.head.get(self.position..).unwrap_or_default();
         let fresh = if known.iter().zip(chunk).all(|(known, read)| known == read) {
             Cow::Borrowed(chunk.get(self.length - self.position..).unwrap_or_default())
@@ -48,7 +79,7 @@ mod tests {
     use super::*;
 
     fn written(readings: &[&str], chunk_bytes: usize) -> String {
-        let (mut seen, mut all) = (SeenLog::default(), vec![]);
+        let (mut seen, mut all) = (SeenLog::Bytes(SeenBytes::default()), vec![]);
         for reading in readings {
             seen.rewind();
             reading.as_bytes().chunks(chunk_bytes).for_each(|chunk| all.extend(seen.take(chunk).iter()));

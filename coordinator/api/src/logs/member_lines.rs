@@ -3,7 +3,7 @@
 
 use protocol::control::GroupPlacement;
 use protocol::ids::GroupName;
-use protocol::log_lines::{LineRule, split_time};
+use protocol::log_lines::{LineRule, split_member, split_time};
 
 /// A rule for the lines of one member. The first also gets the lines that name no member, so that none are lost.
 #[derive(Clone)]
@@ -11,12 +11,6 @@ pub struct MemberLines {
     rank: u32,
     /// The groups with their sizes, in the order of ranks.
     groups: Vec<(GroupName, u32)>,
-}
-
-/// Splits a line, after its time, into the name of a member and its text.
-pub fn split_member(line: &[u8]) -> Option<(&str, &[u8])> {
-    let (name, rest) = line.split_at(line.iter().position(|byte| *byte == b' ')?);
-    Some((str::from_utf8(name).ok()?, rest.strip_prefix(b" | ")?))
 }
 
 impl MemberLines {

@@ -6,9 +6,8 @@ use std::ops::Range;
 use axum::body::{Body, Bytes};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use protocol::ids::UnixMs;
-use protocol::log_lines::{LineFilter, LineRule, TimeRule, split_time};
+use protocol::log_lines::{LineFilter, LineRule, TimeRule, split_member, split_time};
 
-use super::member_lines::split_member;
 use crate::errors::ApiError;
 use crate::params::Params;
 

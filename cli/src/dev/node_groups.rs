@@ -223,7 +223,8 @@ mod tests {
 
     #[test]
     fn bad_group_names_its_remedy() {
-        let one = |more| section("big", more);
+        let one = |more: &str| section("big", more);
+        let labels = (0..65).map(|number| format!("l{number} = 'x'")).collect::<Vec<_>>().join(", ");
         for (sections, remedy) in [
             (one("timeout = '1m'"), "more than boot-time"),
             (one("taints = ['sku=gpu']"), "KEY[=VALUE]:NoSchedule"),
@@ -236,6 +237,9 @@ mod tests {
             (one("labels = {pool = 'other'}"), "two values"),
             (one("").replace("max = 4", "max = 5001"), "0 to 5000"),
             (one("").replace("pool = 'big'", ""), "selector is empty"),
+            (one("").replace("55.04", "1e10"), "write 0 to 1000000000"),
+            (one("timeout = '8d'"), "at most 7days"),
+            (one(&format!("labels = {{{labels}}}")), "at most 64 are allowed"),
             (one("").repeat(2), "listed twice"),
             (one("") + &section("small", "").replace("pool = 'small'", "pool = 'big', x = 'y'"), "tells them apart"),
             ((0..33).map(|number| section(&format!("g{number}"), "")).collect(), "at most 32"),

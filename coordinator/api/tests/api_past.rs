@@ -1,5 +1,7 @@
 //! Questions about the past, and logs from the store.
 
+use std::time::Duration;
+
 use api::Settings;
 use coordinator::backup::Backup;
 use coordinator::handle::{Consistency, LogFailure};
@@ -107,8 +109,27 @@ async fn collector_keeps_the_first_128_workers() {
     let id = core.handle.read(Consistency::Stale, id).await.unwrap();
     let (collecting, backlog) = history::logs::collect(core.handle.clone(), store.clone());
     tokio::spawn(collecting);
-    assert_eq!(backlog.finish(&"east".parse().unwrap(), std::time::Duration::from_secs(60)).await, 0);
+    assert_eq!(backlog.finish(&"east".parse().unwrap(), Duration::from_secs(60)).await, 0);
     for (part, is_kept) in [(Part::Main, true), (Part::Worker(127), true), (Part::Worker(128), false)] {
         assert_eq!(store.get(&key("default/r").namespace, id, part).await.unwrap().is_some(), is_kept, "{part}");
     }
+}
+
+#[tokio::test]
+async fn collector_gives_up_a_log_that_never_opens() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = LogStore::open(LogSettings::default(), folder.path()).unwrap();
+    let core = Core::start();
+    core.join(info("east", "eu", &["H100"]), vec![node("gpu-1", Some("H100"), 8)]).await;
+    serve(&core, Settings::default()).await.post_yaml(&batch("train", 1, 8)).await;
+    core.place().await;
+    core.set(|switches| switches.log = vec![Err(LogFailure::Interrupted("forbidden".into()))]);
+    core.set(|switches| switches.agents = [("east".parse().unwrap(), String::new())].into());
+    core.report("default/train", AttemptState::Succeeded).await;
+    let (collecting, backlog) = history::logs::collect(core.handle.clone(), store);
+    tokio::spawn(collecting);
+    // Each call ends the pause before the next try.
+    let hurry = async || backlog.finish(&"east".parse().unwrap(), Duration::from_millis(100)).await;
+    assert_eq!(hurry().await, 1);
+    tokio::time::timeout(Duration::from_secs(60), async { while hurry().await > 0 {} }).await.unwrap();
 }

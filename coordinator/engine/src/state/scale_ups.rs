@@ -99,3 +99,27 @@ impl ScaleUp {
         workload.phase == Phase::Queued && !workload.spec.hold && workload.next_attempt() == self.attempt
     }
 }
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pause_doubles_up_to_its_limit_and_is_forgotten() {
+        let group = (ClusterName::new("a").unwrap(), NodeGroupName::new("big").unwrap());
+        let mut scale_ups = ScaleUps::default();
+        let mut fail = |now: UnixMs| {
+            scale_ups.note_failure(group.clone(), String::new(), now);
+            scale_ups.pauses[&group].until.0 - now.0
+        };
+        let mut now = UnixMs(1);
+        let mut expected = FIRST_PAUSE_MS;
+        for _ in 0..100 {
+            assert_eq!(fail(now), expected);
+            now = now.plus(expected);
+            expected = (2 * expected).min(MAX_PAUSE_MS);
+        }
+        assert_eq!(fail(now.plus(MAX_PAUSE_MS)), FIRST_PAUSE_MS);
+    }
+}

@@ -64,6 +64,17 @@ impl Scaling {
         self.changed.notify_one();
     }
 
+    /// Returns the orders that have not expired. Returns `None` while a leader may still want what an agent has asked
+    /// for before this one began.
+    fn current_orders(&self, began: Instant, now: Instant) -> Option<Arc<[ScaleOrder]>> {
+        let is_expired = |since: Instant| now - since > Duration::from_millis(ORDERS_EXPIRE_MS);
+        match self.lock().orders.clone() {
+            Some((orders, received_at)) if !is_expired(received_at) => Some(orders),
+            None if !is_expired(began) => None,
+            _ => Some(Arc::default()),
+        }
+    }
+
     /// Notes that an attempt's nodes must be cleared of placeholders, and that its workload needs no others.
     pub(super) fn note_launch(&self, order: &LaunchOrder) {
         let mut state = self.lock();
@@ -106,17 +117,11 @@ pub(super) async fn run(shared: &Shared, autoscaling: &Autoscaling) {
     let mut is_active = false;
     let mut has_looked = None;
     let began = Instant::now();
-    let is_expired = |since: Instant| since.elapsed() > Duration::from_millis(ORDERS_EXPIRE_MS);
     loop {
         let pause = if is_active { shared.settings.look_every / 4 } else { shared.settings.sweep_every };
         let _ = tokio::time::timeout(pause, scaling.changed.notified()).await;
         // A launch precedes the end of its order, so it is among the nodes that are read afterwards.
-        let orders = match scaling.lock().orders.clone() {
-            Some((orders, received_at)) if !is_expired(received_at) => orders,
-            // A leader may still want what an earlier agent has asked for.
-            None if !is_expired(began) => continue,
-            _ => Arc::default(),
-        };
+        let Some(orders) = scaling.current_orders(began, Instant::now()) else { continue };
         let starting = starting_nodes(shared);
         let demands = Demand::all(&orders, autoscaling);
         // Most launches find nothing to clear. A late create request can still leave an object behind.
@@ -222,5 +227,18 @@ fn unless_existing<T>(created: Result<T, RequestError>) -> Result<(), RequestErr
     match created {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn restarted_agent_without_leader_withdraws_requests() {
+        let began = Instant::now();
+        let after = |ms| Scaling::default().current_orders(began, began + Duration::from_millis(ms));
+        assert_eq!(after(ORDERS_EXPIRE_MS), None);
+        assert_eq!(after(ORDERS_EXPIRE_MS + 1), Some(Arc::default()));
     }
 }

@@ -18,7 +18,7 @@ use crate::runtime::{Devices, Runtime, RuntimeEvent};
 /// A time in which the runtime searches for orphans several times.
 const WHILE: Duration = Duration::from_millis(300);
 
-fn runtime(server: &ApiServer, federation: &str) -> (KubernetesRuntime, mpsc::Receiver<RuntimeEvent>) {
+pub(super) fn runtime(server: &ApiServer, federation: &str) -> (KubernetesRuntime, mpsc::Receiver<RuntimeEvent>) {
     let (told, events) = mpsc::channel(100);
     let settings = KubernetesSettings {
         federation: federation.into(),
@@ -39,13 +39,17 @@ fn launch_of(uid: u128) -> LaunchOrder {
 }
 
 /// Launches an attempt of the first federation, and returns its runtime once the Job exists.
-async fn launched(server: &ApiServer, order: &LaunchOrder) -> (KubernetesRuntime, mpsc::Receiver<RuntimeEvent>) {
+pub(super) async fn launched(
+    server: &ApiServer,
+    order: &LaunchOrder,
+) -> (KubernetesRuntime, mpsc::Receiver<RuntimeEvent>) {
     server.put("namespaces", json!({"metadata": {"name": "a"}}));
     let (first, mut events) = runtime(server, "one");
     first.recover_known(1).await.unwrap();
     first.start(CommandNumber(1), order, &Devices::default()).await.unwrap();
     while server.all("jobs").is_empty() {
-        events.recv().await.unwrap();
+        let state = events.recv().await.unwrap().state;
+        assert!(!state.is_final(), "{state:?}");
     }
     (first, events)
 }

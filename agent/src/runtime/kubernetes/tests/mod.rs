@@ -3,6 +3,7 @@
 mod api_errors;
 mod api_server;
 mod code_transfers;
+mod compute_domains;
 mod failure_classes;
 mod federations;
 mod gate;

@@ -52,11 +52,15 @@ pub fn quick_warnings(state: &State, capacity: &Capacity, spec: &WorkloadSpec) -
 pub(crate) fn permanent_obstacles(state: &State, capacity: &Capacity, spec: &WorkloadSpec) -> Option<Vec<Candidate>> {
     let (framework, gang) = (spec.framework().ok()?, spec.gang());
     let requirements = Requirements::of(state, spec).ok()?;
+    let fits = |capacity| surely_fits(state, capacity, &requirements, framework, &gang);
+    // Growing the fleet copies its nodes, and can only help.
+    if fits(capacity) {
+        return None;
+    }
     let grown = autoscaling::is_configured(state).then(|| PossibleFleet::for_spec(state, capacity, spec));
-    let capacity = grown.as_ref().map_or(capacity, |fleet| &fleet.capacity);
-    match surely_fits(state, capacity, &requirements, framework, &gang) {
-        true => None,
-        false => evaluate_all(state, capacity, &requirements, framework, &gang),
+    match grown.as_ref().map(|fleet| &fleet.capacity) {
+        Some(grown) if fits(grown) => None,
+        grown => evaluate_all(state, grown.unwrap_or(capacity), &requirements, framework, &gang),
     }
 }
 

@@ -22,7 +22,7 @@ use crate::state::{ScaleUp, State, Workload};
 
 pub(crate) use explain::describe;
 pub(crate) use inventory::{Arrivals, Inventory};
-pub(crate) use possible::{Offer, PossibleFleet, add_nodes};
+pub(crate) use possible::{Offer, PossibleFleet, add_nodes, members, needs_gpus};
 
 /// The shortest time between two searches for growth, in ms.
 const SEARCH_INTERVAL_MS: u64 = 250;

@@ -20,7 +20,7 @@ const OFFERED_NODES: u32 = 256;
 /// The new nodes that a fleet has beside those on their way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Offer {
-    /// Those that could be requested now.
+    /// The nodes that could be requested now.
     Allowed,
     /// All up to the groups' maximums.
     Declared,
@@ -32,8 +32,7 @@ pub(crate) enum Offer {
 
 impl Offer {
     pub(crate) fn declared_for(spec: &WorkloadSpec) -> Self {
-        let has_gpus = spec.gang().iter().any(|need| need.count > 0 && need.each.gpu_milli > 0);
-        if has_gpus { Self::Declared } else { Self::DeclaredWithoutGpus }
+        if needs_gpus(&spec.gang()) { Self::Declared } else { Self::DeclaredWithoutGpus }
     }
 }
 
@@ -48,7 +47,11 @@ pub(crate) struct PossibleFleet<'a> {
     pub(crate) offered: Vec<Range<u32>>,
 }
 
-fn members(gang: &[GroupNeed]) -> u32 {
+pub(crate) fn needs_gpus(gang: &[GroupNeed]) -> bool {
+    gang.iter().any(|need| need.count > 0 && need.each.gpu_milli > 0)
+}
+
+pub(crate) fn members(gang: &[GroupNeed]) -> u32 {
     gang.iter().map(|need| need.count).fold(0, u32::saturating_add)
 }
 

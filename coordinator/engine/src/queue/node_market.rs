@@ -9,7 +9,7 @@ use itertools::Itertools;
 
 use super::SchedulingPass;
 use super::request::PlacementRequest;
-use crate::autoscaling::PossibleFleet;
+use crate::autoscaling::{PossibleFleet, members, needs_gpus};
 use crate::placement::evaluation::{ClusterSearch, FeasibleCluster};
 use crate::placement::free_capacity::{FreeCapacity, ReservationId};
 use protocol::workload::GroupNeed;
@@ -42,7 +42,7 @@ pub(super) struct Market<'f, 'a> {
     pub(super) offered: Vec<Range<u32>>,
     /// The indices of the clusters that can grow, each with its stocks.
     pub(super) clusters: Vec<(usize, Vec<usize>)>,
-    /// What they may cost an hour, in thousandths.
+    /// The highest hourly cost of further nodes, in thousandths.
     pub(super) allowance: u64,
 }
 
@@ -71,7 +71,7 @@ impl Market<'_, '_> {
     /// without GPUs, and last all together. The dearest comes first in each.
     fn combinations(&self, stocks: &[usize], gang: &[GroupNeed]) -> Vec<Vec<usize>> {
         let has_gpus = |stock: &usize| self.fleet.inventory.stocks[*stock].group.sku.is_some();
-        let needs_gpus = gang.iter().any(|need| need.count > 0 && need.each.gpu_milli > 0);
+        let needs_gpus = needs_gpus(gang);
         let usable =
             stocks.iter().copied().filter(|own| !self.offered[*own].is_empty() && (needs_gpus || !has_gpus(own)));
         let usable: Vec<usize> = usable.sorted_by_key(|stock| std::cmp::Reverse(self.price(*stock))).collect();
@@ -132,7 +132,7 @@ impl<'a> SchedulingPass<'a> {
         if let Some(place) = fit(&[]) {
             return vec![quote(place, vec![])];
         }
-        let members = gang.iter().map(|need| need.count).fold(0, u32::saturating_add);
+        let members = members(gang);
         let mut quotes = vec![];
         for stocks in market.combinations(stocks, gang) {
             let most = |stock: usize| (stock, members.min(market.offered[stock].len() as u32));

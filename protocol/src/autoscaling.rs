@@ -78,7 +78,7 @@ pub struct NodeGroup {
     pub taints: Vec<Taint>,
     /// The GPU model.
     pub sku: Option<Sku>,
-    /// What jobs can use of a node.
+    /// A node's allocatable resources.
     pub shape: Resources,
     /// The other counted resources of a node, such as network adapters.
     pub resources: BTreeMap<String, u64>,
@@ -106,7 +106,7 @@ pub struct GroupDemand {
     pub group: NodeGroupName,
     /// The number of vacant nodes, including those that exist already. So asking twice for it buys nothing twice.
     pub nodes: u32,
-    /// What must be free on each.
+    /// The resources that must be free on each node.
     pub each: Resources,
 }
 

@@ -10,7 +10,7 @@ use super::{SessionAction, Sessions};
 /// The time between two comparisons of a cluster's orders with those that its agent was told, in ms.
 const COMPARE_MS: u64 = 100;
 
-/// What an agent was told in its session.
+/// The orders last sent to an agent in its session.
 #[derive(Debug)]
 pub(super) struct AnnouncedOrders {
     orders: Vec<ScaleOrder>,

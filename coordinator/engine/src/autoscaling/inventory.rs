@@ -102,9 +102,9 @@ pub(crate) struct Inventory<'a> {
     pub(crate) stocks: Vec<Stock<'a>>,
     /// The oldest scale-up first.
     pub(crate) arrivals: Vec<Arrivals<'a>>,
-    /// The cap on the cost of an hour.
+    /// The cap on the hourly cost.
     pub(crate) cap: Option<Money>,
-    /// What all present and incoming nodes cost an hour.
+    /// The hourly cost of all present and incoming nodes.
     pub(crate) cost: Money,
 }
 

@@ -20,7 +20,7 @@ pub struct Scale {
     pub step: ScaleStep,
 }
 
-/// What happens to a scale-up.
+/// A change of a scale-up.
 #[derive(Debug, Clone, PartialEq, Eq, record::Record)]
 pub enum ScaleStep {
     /// It is opened, or replaces a smaller one in the same cluster.
@@ -31,7 +31,7 @@ pub enum ScaleStep {
     Fail {
         /// The groups.
         groups: Vec<NodeGroupName>,
-        /// What went wrong.
+        /// The cause of the failure.
         reason: String,
     },
 }

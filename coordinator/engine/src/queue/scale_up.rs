@@ -24,7 +24,7 @@ use crate::state::reasons::{QuotaBound, Shortfall};
 use crate::state::usage::holds;
 use crate::state::{MAX_SCALE_UPS, ScaleUp, Workload};
 
-/// What growth does for a gang.
+/// The outcome of the search for growth, for one gang.
 pub(crate) enum Prospect {
     /// It gets nodes of its own.
     Requests(ScaleUp),

@@ -212,7 +212,7 @@ fn best_rack_is_one_that_is_large_enough() {
 }
 
 #[test]
-fn only_suitable_rack_is_found_among_more_than_a_search_tries() {
+fn suitable_rack_is_found_among_hundreds() {
     let small = ('a'..='t').flat_map(|spine| ('a'..='t').map(move |rack| format!("{spine}{rack}")));
     let small: Vec<String> = small.collect();
     let sizes: Vec<_> = small.iter().map(|rack| (rack.as_str(), 3)).chain([("zz", 4)]).collect();

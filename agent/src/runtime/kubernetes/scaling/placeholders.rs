@@ -53,7 +53,7 @@ pub(super) async fn reconcile(
         let has_ended = matches!(phase(pod), "Failed" | "Succeeded");
         let needed = node_of(pod).and_then(|node| starting.get_key_value(&NodeName::new(node).ok()?));
         match needed {
-            // One that its kubelet has rejected would only be rejected again.
+            // An ended pod counts too, because its kubelet would also reject a replacement.
             Some((node, _)) if is_keeper(pod) => _ = kept.insert(node),
             Some((node, name)) => {
                 to_keep.insert(node, name);

@@ -186,8 +186,9 @@ fn unread(object: &WorkloadObject, worker: Option<u32>, window: LogWindow) -> Se
         spec.gang().iter().map(|need| u64::from(need.count)).sum::<u64>() > 1 || spec.elastic().count() > 0;
     let is_merged = worker.is_none() && !has_worker_logs(spec) && has_members;
     let now = || UnixMs(UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64));
-    let tail = window.tail.map(|lines| Tail { empty_at: (lines == 0).then(now), keeps_times: window.timestamps });
-    match is_merged || tail.is_some() {
+    let tail =
+        window.tail.map(|lines| Tail { requested_at: now(), is_empty: lines == 0, keeps_times: window.timestamps });
+    match is_merged || tail.is_some() || window.timestamps {
         true => SeenLog::Lines(SeenLines::new(is_merged, tail)),
         false => SeenLog::Bytes(SeenBytes::default()),
     }

@@ -10,7 +10,7 @@ use super::seen_lines::SeenLines;
 /// The number of bytes by which a log is recognised.
 const HEAD_BYTES: usize = 4096;
 
-/// Only a log that is merged or begins with a tail is held back until the end of each line.
+/// Only a log that is merged, has timestamps or begins with a tail is held back until the end of each line.
 pub enum SeenLog {
     Bytes(SeenBytes),
     Lines(SeenLines),

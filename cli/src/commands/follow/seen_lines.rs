@@ -1,7 +1,8 @@
 //! The lines that were already written of a log whose bytes differ from one reading to the next.
 //!
 //! The members of a merged log come in another order each time, so lines are counted for each member. A tail begins at
-//! an unknown line, so later readings of the whole log search for that line by its time and text.
+//! an unknown line, so later readings of the whole log search for that line by its time and text. If an earlier line has
+//! the same time and text, some lines are repeated.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -17,8 +18,8 @@ const TIME_DRIFT_MS: u64 = 5_000;
 /// Describes a first reading that has only the last lines. All readings must then have timestamps.
 #[derive(Debug, Clone, Copy)]
 pub struct Tail {
-    /// For a tail of no lines, the time at which it was requested.
-    pub empty_at: Option<UnixMs>,
+    pub requested_at: UnixMs,
+    pub is_empty: bool,
     /// False if the user did not ask for timestamps.
     pub keeps_times: bool,
 }
@@ -32,13 +33,15 @@ pub struct SeenLines {
     readings: u32,
     /// The current line, until it is complete.
     pending: Vec<u8>,
-    /// The latest timestamp. The updates of a progress bar have none of their own.
-    time: Option<UnixMs>,
     /// Within a line, tells whether the previous piece was written.
     previous: Option<bool>,
 }
 
+#[derive(Default)]
 struct Member {
+    /// The time of its current line. The updates of a progress bar have none of their own.
+    time: Option<UnixMs>,
+    /// The time and the hash of the first line that was written.
     first_time: Option<UnixMs>,
     first_text: u64,
     written: u64,
@@ -59,9 +62,8 @@ impl SeenLines {
     pub fn rewind(&mut self) {
         self.readings += 1;
         self.pending.clear();
-        self.time = None;
         self.previous = None;
-        self.members.values_mut().for_each(|member| member.read = 0);
+        self.members.values_mut().for_each(|member| (member.read, member.time) = (0, None));
     }
 
     /// Returns what must be written for the next chunk.
@@ -87,12 +89,11 @@ impl SeenLines {
             return line;
         }
         let (time, text) = split_time(&line);
-        self.time = time.or(self.time);
         let name = split_member(text).filter(|_| self.is_merged).map(|(name, _)| name);
         let is_fresh = match (name, self.previous) {
             // The rest of a member's line has no name of its own.
             (None, Some(was_fresh)) if self.is_merged => was_fresh,
-            _ => self.count(name.unwrap_or_default(), text),
+            _ => self.count(name.unwrap_or_default(), time, text),
         };
         self.previous =
             (name.is_some() || self.previous.is_some()).then_some(is_fresh).filter(|_| !line.ends_with(b"\n"));
@@ -104,26 +105,27 @@ impl SeenLines {
     }
 
     /// Counts a member's line, and returns true if it is new.
-    fn count(&mut self, name: &str, text: &[u8]) -> bool {
+    fn count(&mut self, name: &str, time: Option<UnixMs>, text: &[u8]) -> bool {
         let name = if self.members.len() < MAX_MEMBERS || self.members.contains_key(name) { name } else { "" };
-        let first = || Member { first_time: self.time, first_text: self.hasher.hash_one(text), written: 0, read: 0 };
-        let Some(member) = self.members.get_mut(name) else {
-            let empty_at = self.tail.and_then(|tail| tail.empty_at).filter(|_| self.readings > 1);
-            let is_old = self.time.zip(empty_at).is_some_and(|(time, empty_at)| time < empty_at);
-            if !is_old {
-                self.members.insert(name.to_owned(), Member { written: 1, read: 1, ..first() });
-            }
-            return !is_old;
-        };
+        let member = self.members.entry(name.to_owned()).or_default();
+        member.time = time.or(member.time);
         if member.read == 0 {
-            let times = self.time.zip(member.first_time).filter(|_| self.tail.is_some());
-            let is_same = first().first_text == member.first_text && times.is_none_or(|(time, first)| time >= first);
-            if !is_same && times.is_some_and(|(time, first)| time <= first.plus(TIME_DRIFT_MS)) {
+            let hash = self.hasher.hash_one(text);
+            // Only later readings have the lines before a tail.
+            let search = member.time.zip(self.tail).filter(|_| self.readings > 1);
+            let is_known = member.written > 0
+                && hash == member.first_text
+                && search.is_none_or(|(time, _)| Some(time) >= member.first_time);
+            let is_before_tail = search.is_some_and(|(time, tail)| match member.written {
+                0 => tail.is_empty && time < tail.requested_at,
+                _ => time <= member.first_time.unwrap_or(tail.requested_at).plus(TIME_DRIFT_MS),
+            });
+            if !is_known && is_before_tail {
                 return false;
             }
-            // It is another log now, so skipping would lose lines.
-            if !is_same {
-                *member = first();
+            // If lines were written, it is another log now, so skipping would lose some.
+            if !is_known {
+                *member = Member { first_time: member.time, first_text: hash, written: 0, ..*member };
             }
         }
         member.read += 1;
@@ -159,7 +161,7 @@ mod tests {
         lines.iter().map(|(second, text)| format_time(UnixMs(second * 1_000)) + text + "\n").collect()
     }
 
-    const TAIL: Tail = Tail { empty_at: None, keeps_times: false };
+    const TAIL: Tail = Tail { requested_at: UnixMs(25_000), is_empty: false, keeps_times: false };
 
     #[test]
     fn members_in_another_order_are_written_once() {
@@ -181,6 +183,19 @@ mod tests {
     }
 
     #[test]
+    fn tail_may_begin_within_a_progress_bar() {
+        let tail = "a | 2%\r".to_owned() + &timed(&[(26, "b | new")]);
+        let whole = timed(&[(1, "b | old"), (26, "b | new"), (2, "a | 1%\ra | 2%\ra | 3%")]);
+        assert_eq!(written(true, Some(TAIL), &[&tail, &whole]), "a | 2%\rb | new\na | 3%\n");
+    }
+
+    #[test]
+    fn drifting_timestamps_repeat_nothing() {
+        let readings = [timed(&[(1, "a")]), timed(&[(2, "a"), (2, "b")])];
+        assert_eq!(written(false, None, &[&readings[0], &readings[1]]), timed(&[(1, "a"), (2, "b")]));
+    }
+
+    #[test]
     fn search_for_a_lost_tail_ends() {
         let readings = [timed(&[(20, "last")]), timed(&[(30, "new")])];
         assert_eq!(written(false, Some(TAIL), &[&readings[0], &readings[1]]), "last\nnew\n");
@@ -188,7 +203,7 @@ mod tests {
 
     #[test]
     fn empty_tail_has_only_later_lines() {
-        let tail = Tail { empty_at: Some(UnixMs(10_000)), keeps_times: true };
+        let tail = Tail { requested_at: UnixMs(10_000), is_empty: true, keeps_times: true };
         let whole = timed(&[(1, "1%\r2%"), (11, "new")]);
         assert_eq!(written(false, Some(tail), &["", &whole]), timed(&[(11, "new")]));
     }

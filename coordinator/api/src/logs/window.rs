@@ -84,8 +84,10 @@ impl Tail {
 
 impl LineRule for Tail {
     fn apply(&mut self, head: &[u8], previous: Option<bool>) -> Option<Vec<u8>> {
-        let is_kept = previous.unwrap_or_else(|| {
-            let member = split_member(split_time(head).1).filter(|_| self.is_merged).map_or("", |(name, _)| name);
+        let member = split_member(split_time(head).1).filter(|_| self.is_merged).map(|(name, _)| name);
+        // Another member's line may follow an update of a progress bar, so each update in a merged log counts as a line.
+        let is_kept = previous.filter(|_| member.is_none()).unwrap_or_else(|| {
+            let member = member.unwrap_or_default();
             let has_room = self.members.len() < MAX_MEMBERS;
             match self.members.get_mut(member) {
                 Some((next, kept)) => kept.contains(&std::mem::replace(next, *next + 1)),
@@ -117,6 +119,13 @@ mod tests {
         assert_eq!(tail(log, 2, false).await, "a-1 | 2\na-1 | 3");
         assert_eq!(tail(log, 0, true).await, "");
         assert_eq!(tail(log, 9, true).await, log);
+    }
+
+    #[tokio::test]
+    async fn progress_bar_hides_no_line_of_another_member() {
+        let rule = Tail::of("a-0 | 1%\ra-0 | 2%\na-1 | old\n".into(), 0, true, true).await.unwrap();
+        let live = "a-0 | 1%\ra-1 | old\na-0 | 2%\ra-1 | new\n";
+        assert_eq!(axum::body::to_bytes(filtered(live.into(), rule), 99).await.unwrap(), "a-1 | new\n");
     }
 
     #[tokio::test]

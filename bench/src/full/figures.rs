@@ -43,9 +43,11 @@ pub async fn of(federation: &Federation, load: Load, phases: &Phases) -> Value {
     let verdicts: Vec<Verdict> = reads.filter_map(std::future::ready).collect().await;
     let count = |wanted| verdicts.iter().filter(|verdict| **verdict == wanted).count();
     figures["preemptions"] = json!(victims.len());
-    figures["wasted_preemptions"] = json!(victims.len() - count(Verdict::Used) - count(Verdict::UsedQuota));
+    let used = count(Verdict::Used) + count(Verdict::UsedQuota) + count(Verdict::UsedForMove);
+    figures["wasted_preemptions"] = json!(victims.len() - used);
     figures["details"] = json!({
         "preemptor_used_only_quota": count(Verdict::UsedQuota),
+        "used_by_moved_job": count(Verdict::UsedForMove),
         "preemptor_not_bound": count(Verdict::NotBound),
         "preemptor_bound_elsewhere": count(Verdict::BoundElsewhere),
         "preemptor_unknown": victims.len() - verdicts.len(),

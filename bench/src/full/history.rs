@@ -31,6 +31,8 @@ pub enum Verdict {
     NotBound,
     /// It started in time on other nodes, with the quota that a backfill of its own pool returned.
     UsedQuota,
+    /// It started in time on other nodes, from which a job moved to the victim's.
+    UsedForMove,
     /// It started on none of the victim's nodes.
     BoundElsewhere,
 }
@@ -95,15 +97,27 @@ impl History {
         let victim = &self.runs[victim];
         let is_in_time =
             |run: &&Run| victim.preempted.is_some_and(|at| (at..at + GRACE + SLACK).contains(&run.started));
-        match self.runs_of(preemptor).find(is_in_time) {
-            Some(run) if run.gpus.iter().any(|node| victim.gpus.contains(node)) => Verdict::Used,
-            Some(_) => Verdict::BoundElsewhere,
-            None => Verdict::NotBound,
+        let Some(gang) = self.runs_of(preemptor).find(is_in_time) else { return Verdict::NotBound };
+        let has_moved = |run: &Run| {
+            run.preempted.is_some_and(|at| (at..at + GRACE + SLACK).contains(&gang.started))
+                && run.shares_node(gang)
+                && self.runs_of(run.job).filter(is_in_time).any(|next| next.shares_node(victim))
+        };
+        if gang.shares_node(victim) {
+            Verdict::Used
+        } else if self.runs.iter().any(has_moved) {
+            Verdict::UsedForMove
+        } else {
+            Verdict::BoundElsewhere
         }
     }
 }
 
 impl Run {
+    fn shares_node(&self, other: &Run) -> bool {
+        self.gpus.iter().any(|node| other.gpus.contains(node))
+    }
+
     /// Returns how long it took until all its GPUs were bound again, if it ended by itself in this phase. GPUs that
     /// are still idle count until `now`.
     pub fn freed_to_bound(&self, phase: &Range<Instant>, now: Instant) -> Option<Duration> {
@@ -160,5 +174,17 @@ mod tests {
         history.start(3, on(&["a"]), zero + GRACE + SLACK);
         let verdicts = [1, 2, 3, 4].map(|job| history.verdict(victim, job));
         assert_eq!(verdicts, [Verdict::Used, Verdict::BoundElsewhere, Verdict::NotBound, Verdict::NotBound]);
+    }
+
+    #[test]
+    fn victim_may_make_room_for_a_moved_job() {
+        let zero = Instant::now();
+        let mut history = History::default();
+        let victims = [(0, "a"), (1, "b"), (2, "c")].map(|(job, node)| history.start(job, on(&[node]), zero - SECOND));
+        victims.iter().for_each(|run| history.runs[*run].preempted = Some(zero));
+        history.start(3, on(&["a"]), zero + GRACE);
+        history.start(0, on(&["b"]), zero + GRACE);
+        let verdicts = victims.map(|victim| history.verdict(victim, 3));
+        assert_eq!(verdicts, [Verdict::Used, Verdict::UsedForMove, Verdict::BoundElsewhere]);
     }
 }

@@ -27,7 +27,7 @@
 //! | | | failures name their node; quarantines of nodes; spot notices don't count as failures |
 //! | | | a refusal by a cluster's scheduler makes the workload avoid nodes instead of the cluster |
 //! | | | placements follow the real nodes of members |
-//! | | | preemptions carry their entitlements; claims; minimum run times; fair shares of users |
+//! | | | preemptions carry their entitlements, and may both move and reclaim; claims; minimum run times; fair shares of users |
 //! | | | tokens are recorded with their creators, and always count against these; retention |
 //! | | | time limits, deadlines and holds; priority classes of pools |
 //! | | | `minRunTime` and `order: fairShare` of pools |

@@ -126,6 +126,7 @@ fn commands() -> Vec<(&'static str, Command)> {
         fleet: Amounts([(Resource::Gpu, 8000)].into()),
         clusters: [cluster("eu-1")].into(),
         entitlements: None,
+        reclaimed: 0,
     };
     let growth = Growth {
         term: Term(3),
@@ -310,6 +311,7 @@ fn resized_attempt_encoding_is_stable() {
             fleet: Amounts([(Resource::Gpu, 8000)].into()),
             clusters: [cluster("eu-1")].into(),
             entitlements: None,
+            reclaimed: 0,
         })),
     ];
     let mut state = State::default();

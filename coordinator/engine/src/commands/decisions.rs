@@ -43,7 +43,7 @@ pub struct Preemption {
     pub victims: Vec<Victim>,
     /// The attempts that give up members beyond their minimum and continue.
     pub shrinks: Vec<Shrink>,
-    /// Whether the victims move: they start again on other nodes, which have enough free capacity.
+    /// Whether the victims move: they start again on other nodes.
     pub moves: bool,
     /// All resources that are divided among pools. The planner provides them, because capacity is
     /// not in the log.
@@ -53,6 +53,16 @@ pub struct Preemption {
     /// `None` below feature level 7, where entitlements follow from `fleet` and the state.
     #[n(8, default, level = 7)]
     pub entitlements: Option<PlannedEntitlements>,
+    /// With `moves`, this many victims at the start of the list don't move: their capacity is reclaimed.
+    #[n(9, default, level = 7)]
+    pub reclaimed: u32,
+}
+
+impl Preemption {
+    /// Returns the victims that start again on other nodes.
+    pub fn moved(&self) -> &[Victim] {
+        self.victims.get(self.reclaimed as usize..).filter(|_| self.moves).unwrap_or_default()
+    }
 }
 
 /// An attempt that ends because its GPUs are idle.

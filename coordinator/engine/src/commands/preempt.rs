@@ -8,7 +8,8 @@
 //! - its pool still exceeds its entitlement, of the fleet as the planner saw it;
 //! - its cpu or memory keeps the gang from GPUs;
 //! - it has a lower priority, in a pool that allows preemption within;
-//! - it was backfilled on this condition.
+//! - it was backfilled on this condition;
+//! - it moves to other nodes, and is smaller than the gang.
 //!
 //! Members beyond the minimum can also be taken for any gang of their own pool.
 
@@ -109,7 +110,10 @@ fn check<'p>(state: &State, preemption: &'p Preemption) -> Result<(Vec<Preemptio
         released.entry(workload.pool.clone()).or_default().add_all(&holds(&shrink.members));
     }
     let mut stops = Stops::new();
-    for victim in &preemption.victims {
+    let reclaiming = Rights::new(state, &ledger, by, false, state.now);
+    let first_moved = preemption.victims.len() - preemption.moved().len();
+    for (index, victim) in preemption.victims.iter().enumerate() {
+        let rights = if index < first_moved { &reclaiming } else { &rights };
         let workload = state.workload(&victim.key).filter(|w| w.uid == victim.uid);
         let live = workload.and_then(Workload::live_attempt).filter(|attempt| attempt.number == victim.attempt);
         // On a busy fleet, one of many victims has nearly always ended meanwhile.
@@ -128,7 +132,7 @@ fn check<'p>(state: &State, preemption: &'p Preemption) -> Result<(Vec<Preemptio
             return Err(format!("{} has not reached its minimum run time", victim.key));
         }
         stops.push((victim, reason));
-        if !preemption.moves {
+        if !rights.moves {
             released.entry(workload.pool.clone()).or_default().add_all(&holds(&live.placement));
         }
     }

@@ -41,6 +41,7 @@ pub(crate) mod estimates;
 mod evaluations;
 pub(crate) mod fleet_usage;
 mod models;
+mod moves;
 mod node_market;
 mod order;
 mod outlook;
@@ -62,7 +63,7 @@ mod waits;
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::ids::{ClusterName, Uid, UnixMs};
+use protocol::ids::{ClusterName, Uid, UnixMs, WorkloadKey};
 use protocol::sku::Sku;
 
 use crate::capacity::Capacity;
@@ -119,6 +120,8 @@ pub(crate) struct SchedulingPass<'a> {
     evaluations: EvaluationCache<'a>,
     /// The fleet's whole GPU models; computed on first use.
     models: OnceCell<Vec<Sku>>,
+    /// The workloads that others name in `sameClusterAs`; computed on first use.
+    followed: OnceCell<BTreeSet<WorkloadKey>>,
     /// The indices of clusters where a gang waits for capacity: elastic attempts do not grow there.
     contended: BTreeSet<usize>,
     /// The workload about which somebody asks. The pass ends if it is placed, and its search is never postponed.
@@ -190,6 +193,7 @@ impl<'a> SchedulingPass<'a> {
             placer,
             evaluations: EvaluationCache::default(),
             models: OnceCell::new(),
+            followed: OnceCell::new(),
             contended: BTreeSet::new(),
             focus: None,
             max_bindings: 0,

@@ -72,7 +72,7 @@ impl<'a> SchedulingPass<'a> {
             let found = self.find_room(queued, request, is_within, is_ripe);
             if let Some(set) = found.as_ref().filter(|set| set.protected_until().is_none()) {
                 self.pools[queued.pool].preempts |= !set.victims.is_empty();
-                self.claim(request, set, false);
+                self.claim(request, set, 0);
                 self.review.reward(self.review.victim_work - work);
                 return Next::SameClass;
             }
@@ -126,6 +126,8 @@ impl<'a> SchedulingPass<'a> {
             backfills,
             spares_entitled: false,
             overtakes: false,
+            only_attempts: false,
+            ignores_quota: false,
             own_pool: is_ripe,
             other_pools: is_ripe && !self.context.state.pools.is_unconfigured(),
         };
@@ -229,7 +231,7 @@ impl<'a> SchedulingPass<'a> {
         for &cluster in clusters {
             let target = self.placer.targets.at(cluster);
             for gang in request.permits(target).then(|| forms(target, request)).iter().flatten() {
-                let query = Query { rights, scope, gang, access, target, cluster };
+                let query = Query { rights, scope, owner: request.workload, gang, access, target, cluster };
                 match query.run(&mut self.review.surveys, &mut self.review.victim_work) {
                     Ok(set) => sets.push(set),
                     Err(Failure::Quota) => failure = Failure::Quota,
@@ -292,8 +294,8 @@ impl<'a> SchedulingPass<'a> {
             .collect()
     }
 
-    /// Preempts victims, and gives their gang its claim. `moves` is true for a consolidation.
-    pub(super) fn claim(&mut self, request: &PlacementRequest<'a>, set: &VictimSet<'a>, moves: bool) {
+    /// Preempts victims, and gives their gang its claim. In a consolidation, the last `moved` victims move.
+    pub(super) fn claim(&mut self, request: &PlacementRequest<'a>, set: &VictimSet<'a>, moved: usize) {
         let now = self.context.now;
         let gang = request.workload;
         let outranked = self.outranked_holders(request, set);
@@ -308,8 +310,7 @@ impl<'a> SchedulingPass<'a> {
                 .live_attempt()
                 .map(|attempt| UnixMs(now.0.saturating_add(victim.grace_period_of(attempt, &pick.members).0)));
             if let Some(survey) = self.review.surveys.get_mut(&pick.cluster) {
-                survey.candidates.take(pick);
-                survey.vacate(self.placer.targets.at(pick.cluster), victim, &*pick.members, end);
+                survey.preempt(self.placer.targets.at(pick.cluster), pick, end);
             }
             last = last.max(end.map(|end| (end, victim.uid)));
             match self.claims.of(victim.uid) {
@@ -329,7 +330,7 @@ impl<'a> SchedulingPass<'a> {
             // No command causes another plan, and the capacity may be free already.
             self.plan_again_at(now);
         } else {
-            self.preemptions.push(self.preemption(gang, &set.victims, moves));
+            self.preemptions.push(self.preemption(gang, &set.victims, moved));
         }
         let target = self.placer.targets.at(set.cluster);
         let held = would_hold(target, &request.gang, &set.assignments);
@@ -377,7 +378,7 @@ impl<'a> SchedulingPass<'a> {
     }
 
     /// Makes the command that preempts workloads for a gang. The picks of one workload are adjacent.
-    fn preemption(&self, by: &Workload, picks: &[Pick<'_>], moves: bool) -> Preemption {
+    fn preemption(&self, by: &Workload, picks: &[Pick<'_>], moved: usize) -> Preemption {
         let state = self.context.state;
         let mut victims = vec![];
         let mut shrinks = vec![];
@@ -401,9 +402,10 @@ impl<'a> SchedulingPass<'a> {
             term: state.term,
             by: by.key.clone(),
             by_uid: by.uid,
+            reclaimed: if moved > 0 { (victims.len() - moved) as u32 } else { 0 },
             victims,
             shrinks,
-            moves,
+            moves: moved > 0,
             fleet: self.ledger.fleet.clone(),
             clusters: self.usable.clone(),
             entitlements,

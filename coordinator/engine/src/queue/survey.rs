@@ -12,7 +12,7 @@ use protocol::resources::Resources;
 
 use super::claims::slow_from;
 use super::fleet_usage::is_usable;
-use super::victims::{Candidates, Kind};
+use super::victims::{Candidates, Kind, Pick};
 use super::{PlanContext, SchedulingPass};
 use crate::capacity::NodeCapacity;
 use crate::lifecycle::Phase;
@@ -69,6 +69,7 @@ impl NodeUse {
     }
 }
 
+#[derive(Clone)]
 pub(super) struct Survey<'a> {
     /// The capacity that will be free.
     pub(super) outlook: FreeCapacity,
@@ -199,7 +200,7 @@ impl<'a> Survey<'a> {
     }
 
     /// Frees the capacity of members that will be gone by `end`, or of a claim.
-    pub(super) fn vacate<'g>(
+    fn vacate<'g>(
         &mut self,
         target: &TargetCluster<'_>,
         workload: &Workload,
@@ -216,6 +217,12 @@ impl<'a> Survey<'a> {
                 used.last_end = used.last_end.max(end.map(|end| (end, workload.uid)));
             }
         }
+    }
+
+    /// Frees the capacity of a victim that will be gone by `end`, and keeps it from later searches.
+    pub(super) fn preempt(&mut self, target: &TargetCluster<'_>, pick: &Pick<'_>, end: Option<UnixMs>) {
+        self.candidates.take(pick);
+        self.vacate(target, pick.workload, &*pick.members, end);
     }
 
     /// Takes the capacity of a binding or a claim. Returns false if some of it will not be free.

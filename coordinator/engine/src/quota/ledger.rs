@@ -235,6 +235,12 @@ impl<'a> Ledger<'a> {
         self.ending.entry(pool.clone()).or_default().add_all(amounts);
     }
 
+    /// Undoes [`Self::preempt`].
+    pub(crate) fn spare(&mut self, pool: &PoolName, amounts: &Amounts) {
+        self.unused.take();
+        self.ending.entry(pool.clone()).or_default().take_all(amounts);
+    }
+
     fn change(&mut self, pool: &PoolName, preemptible: Preemptible, change: impl Fn(&mut Amounts)) {
         self.unused.take();
         change(self.held.entry(pool.clone()).or_default());

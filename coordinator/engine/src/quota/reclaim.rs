@@ -11,7 +11,7 @@ use protocol::resources::Resources;
 
 use super::ledger::{Ledger, PoolAmounts, of};
 use crate::level::Level;
-use crate::state::attained_service::{size, size_of_gang};
+use crate::state::attained_service::{size, size_of};
 use crate::state::usage::{holds, holds_any, needs, total};
 use crate::state::{PreemptionReason, QueueKey, State, Workload};
 
@@ -53,7 +53,7 @@ impl<'r> Rights<'r> {
         let Self { state, by, now, .. } = *self;
         let attempt = victim.live_attempt()?;
         if self.moves {
-            let is_smaller = size(&attempt.placement) < size_of_gang(&by.spec.gang());
+            let is_smaller = size(&attempt.placement) < size_of(&self.total);
             let outranks = || {
                 by.pool == victim.pool
                     && QueueKey::when_queued_again(victim, &state.pools, now).outranks(&QueueKey::of(by))

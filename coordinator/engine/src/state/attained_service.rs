@@ -42,6 +42,11 @@ pub(crate) fn size_of_gang(gang: &[GroupNeed]) -> u64 {
     size_of_members(gang.iter().map(|group| (&group.each, group.count)))
 }
 
+/// Returns the same for the sum of all members.
+pub(crate) fn size_of(total: &Resources) -> u64 {
+    size_of_members(std::iter::once((total, 1)))
+}
+
 fn size_of_members<'a>(groups: impl Iterator<Item = (&'a Resources, u32)>) -> u64 {
     let (gpus, cores) = groups.fold((0u64, 0u64), |(gpus, cores), (each, members)| {
         let all = each.times(u64::from(members));

@@ -21,7 +21,7 @@ pub fn reserved_for_a(nodes: usize, lags: Lags) -> World {
 }
 
 /// Runs while a small job of `c` ends every 0.6 s.
-fn churn(world: &mut World, ms: u64) {
+pub fn churn(world: &mut World, ms: u64) {
     for _ in 0..ms.div_ceil(600) {
         world.submit(&format!("churn{}", world.now_ms), "pool=c w=1x1cpu runs=500");
         world.run(600);

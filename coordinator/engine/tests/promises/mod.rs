@@ -8,6 +8,7 @@ mod explanations;
 mod fair_share;
 mod generated;
 mod handover;
+mod moves;
 mod oracle;
 #[cfg(feature = "planted")]
 mod planted;

@@ -345,6 +345,12 @@ pub fn check_preemption(before: &State, p: &Preemption, now: UnixMs) -> Result<(
         Some(planned) => planned.by_pool.iter().map(|(pool, amounts)| (pool.clone(), sums_of(amounts))).collect(),
         None => division(before, &fleet, &demands(before, &p.clusters, |w| is_ready(w, now)), &ResourceSums::new()),
     };
+    if p.reclaimed > 0 {
+        let (reclaimed, moved) = p.victims.split_at(p.reclaimed as usize);
+        let part = |victims: &[_], moves| Preemption { victims: victims.to_vec(), moves, reclaimed: 0, ..p.clone() };
+        check_preemption(before, &part(reclaimed, false), now)?;
+        return check_preemption(before, &part(moved, true), now);
+    }
     // Victims that have ended meanwhile are left alone.
     let mut remaining = p.clone();
     remaining.victims.retain(|victim| {

@@ -64,6 +64,7 @@ pub(in crate::queue) struct Share {
 }
 
 /// Something that may be preempted.
+#[derive(Clone)]
 pub(in crate::queue) struct Candidate<'a> {
     pub(super) index: usize,
     pub(super) workload: &'a Workload,
@@ -83,6 +84,7 @@ pub(in crate::queue) struct Candidate<'a> {
 }
 
 /// A summary of one pool's candidates.
+#[derive(Clone)]
 pub(in crate::queue) struct PoolCandidates<'a> {
     pub(in crate::queue) name: &'a PoolName,
     pub(super) indices: Vec<usize>,
@@ -110,7 +112,7 @@ pub(in crate::queue) struct PoolCandidates<'a> {
 }
 
 /// The candidates in one cluster.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(in crate::queue) struct Candidates<'a> {
     /// The cheapest first.
     pub(super) all: Vec<Candidate<'a>>,
@@ -302,6 +304,11 @@ impl<'a> Candidates<'a> {
     /// Keeps a victim from the other gangs of this plan.
     pub(in crate::queue) fn skip(&mut self, pick: &Pick<'_>) {
         self.all[pick.candidate].is_taken = true;
+    }
+
+    /// Undoes [`Self::skip`].
+    pub(in crate::queue) fn offer_again(&mut self, pick: &Pick<'_>) {
+        self.all[pick.candidate].is_taken = false;
     }
 
     /// Notes that a victim is preempted.

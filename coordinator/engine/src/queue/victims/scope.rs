@@ -21,6 +21,10 @@ pub(in crate::queue) struct Scope {
     pub(in crate::queue) other_pools: bool,
     /// Slow claims of other pools, whose gangs it could preempt once they are bound.
     pub(in crate::queue) overtakes: bool,
+    /// True if claims and extra members are left alone.
+    pub(in crate::queue) only_attempts: bool,
+    /// True if only capacity counts, and the caller checks the quota.
+    pub(in crate::queue) ignores_quota: bool,
 }
 
 impl Scope {
@@ -146,6 +150,7 @@ fn right_in<'r>(
             rights.reason(candidate.workload, &NOTHING).map(|_| Right::Full)
         }
         _ if rights.moves => None,
+        Kind::Claim | Kind::Member if scope.only_attempts => None,
         Kind::Claim => {
             (is_own && candidate.workload.spec.priority < rights.by.spec.priority).then_some(Right::Conditional)
         }

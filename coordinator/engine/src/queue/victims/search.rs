@@ -37,6 +37,8 @@ pub(in crate::queue) struct Query<'q, 'a> {
     pub(in crate::queue) rights: &'q Rights<'q>,
     /// `None` if nothing may be preempted.
     pub(in crate::queue) scope: Option<Scope>,
+    /// The workload of `gang`: that with the rights, or one that moves for it.
+    pub(in crate::queue) owner: &'q Workload,
     pub(in crate::queue) gang: &'q [GroupNeed],
     pub(in crate::queue) access: &'q ReservationAccess,
     /// The cluster, and its index.
@@ -59,7 +61,7 @@ impl VictimSet<'_> {
 
     /// Returns the work that the victims lose, in thousandths of a GPU times ms.
     pub(in crate::queue) fn lost_work(&self) -> u128 {
-        self.victims.iter().map(|pick| u128::from(pick.offer.cost.work)).sum()
+        self.victims.iter().map(|pick| u128::from(pick.lost_work())).sum()
     }
 
     /// Returns when the last victim reaches its minimum run time, if that is still to come.
@@ -112,7 +114,7 @@ impl<'a> Query<'_, 'a> {
     ) -> Result<VictimSet<'a>, Failure> {
         let mut survey = surveys.remove(&self.cluster).ok_or(Failure::Capacity)?;
         let offers = self.offers(&survey, work);
-        let shapes = self.target.shapes(self.gang, ModelOrder::InOrder, Some(self.rights.by));
+        let shapes = self.target.shapes(self.gang, ModelOrder::InOrder, Some(self.owner));
         if self.scope.is_some() && self.gang.iter().any(GroupNeed::requires_domains) {
             *work += self.target.nodes().len() / 8;
         }
@@ -336,6 +338,9 @@ impl<'s, 'a> Search<'s, 'a> {
     /// victim helps: STATIC reservations leave too little.
     fn lacking<'m>(&self, held: &'m Amounts) -> Option<(Option<&'s PoolName>, &'m Resource)> {
         let Query { rights, scope, .. } = *self.query;
+        if scope.is_some_and(|scope| scope.ignores_quota) {
+            return None;
+        }
         let released = &self.selection.released;
         let may_replace = rights.state.level >= Level(7) && scope.is_some_and(|scope| !scope.other_pools);
         let entitlement = rights.exceeded_entitlement(held, released, may_replace);
@@ -349,6 +354,10 @@ impl<'s, 'a> Search<'s, 'a> {
     fn free_quota(&mut self, held: &Amounts, others: &BTreeMap<usize, Survey<'a>>) -> bool {
         if self.lacking(held).is_none() {
             return true;
+        }
+        // Moved workloads keep their quota.
+        if self.query.rights.moves {
+            return false;
         }
         let mut offers = vec![];
         for (cluster, survey) in others.iter().chain([(&self.query.cluster, &*self.trial.survey)]) {

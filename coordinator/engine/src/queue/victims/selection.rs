@@ -42,6 +42,11 @@ impl Pick<'_> {
         self.offer.tier.protected_until
     }
 
+    /// Returns the work that it loses, in thousandths of a GPU times ms.
+    pub(in crate::queue) fn lost_work(&self) -> u64 {
+        self.offer.cost.work
+    }
+
     fn size(&self) -> (u64, u64) {
         (self.held.of(&Resource::Gpu), self.held.of(&Resource::Cpu))
     }

@@ -52,7 +52,7 @@ pub struct Claims {
 impl Claims {
     pub fn preempted(&mut self, preemption: &Preemption) {
         self.announced.insert(preemption.by_uid);
-        self.announced.extend(preemption.victims.iter().filter(|_| preemption.moves).map(|victim| victim.uid));
+        self.announced.extend(preemption.moved().iter().map(|victim| victim.uid));
     }
 
     pub fn bound(&mut self, uid: Uid) {

@@ -92,7 +92,7 @@ impl Handovers {
             let what = format!("{gang} preempts again, although room was made for it at {} ms", first.decided_ms);
             return Promise::NoPreemptionIsWasted.broken(what);
         }
-        let moving = preemption.victims.iter().filter(|_| preemption.moves).map(|victim| (&victim.key, Trial::Moved));
+        let moving = preemption.moved().iter().map(|victim| (&victim.key, Trial::Moved));
         for (key, trial) in moving.chain([(gang, Trial::Handover)]) {
             let Some(workload) = state.workloads.get(key).cloned() else { continue };
             let handover = Handover {

@@ -1,0 +1,86 @@
+//! Small jobs make way for a gang on a full fleet, and between clusters.
+
+use engine::Phase;
+
+use super::agent::Lags;
+use super::cases::{DELAY_MS, churn};
+use super::world::{LAGS, World};
+use crate::support::key;
+
+/// Returns a full cluster in which `b` has one job on each node within its reservation, and `c` borrows the rest.
+/// Their parent has reached its limit.
+fn pinned_by_entitled_jobs(nodes: usize, lags: Lags, settings: &str) -> World {
+    let mut world = World::new(&[format!("{nodes}xH100")], DELAY_MS, lags);
+    world.pool("team", &format!("gpu={0}/{0}/1", nodes * 8));
+    world.pool("a", &format!("gpu={} parent=team", nodes * 4));
+    world.pool("b", &format!("gpu={} parent=team", nodes * 4));
+    world.pool("c", &format!("parent=team {settings}"));
+    for node in 0..nodes {
+        world.start_on(node, &format!("small{node}"), "pool=b w=1x1xH100 saves=1000");
+    }
+    world.submit_many("borrower", nodes * 7, "pool=c w=1x1");
+    world.run(2_000);
+    world.assert_running("borrower", nodes * 7);
+    world
+}
+
+#[test]
+fn entitled_jobs_move_to_reclaimed_gpus() {
+    for (lags, nodes) in LAGS.into_iter().zip([2, 8, 4].into_iter().cycle()) {
+        let mut world = pinned_by_entitled_jobs(nodes, lags, "");
+        world.submit("gang", &format!("pool=a w={}x8", nodes / 2));
+        churn(&mut world, 40_000);
+        world.assert_running("gang", 1);
+        world.assert_running("small", nodes);
+        world.assert_running("borrower", nodes * 3);
+        assert_eq!(world.victims, nodes * 4 + nodes / 2, "each moved job costs one more victim");
+    }
+}
+
+#[test]
+fn moves_wait_for_the_minimum_run_time_of_borrowers() {
+    let mut world = pinned_by_entitled_jobs(2, Lags::default(), "minrun=60000");
+    world.submit("gang", "pool=a w=1x8");
+    world.run(55_000);
+    assert_eq!(world.victims, 0);
+    world.run(25_000);
+    world.assert_running("gang", 1);
+}
+
+/// Returns whether a gang starts for which a job with these options would have to move to another cluster.
+fn starts_after_change_of_cluster(options: &str, others: &[&str], lags: Lags) -> bool {
+    let mut world = World::new(&["2xH100", "1xH100"], DELAY_MS, lags);
+    world.pool("a", "");
+    world.start_on(0, "small", &format!("pool=a w=1x1xH100 saves=1000 {options}"));
+    others.iter().for_each(|job| world.submit("other", job));
+    world.run(1_000);
+    world.submit("gang", "pool=a w=2x8");
+    world.run(30_000);
+    world.assert_running("small", 1);
+    world.state.workloads[&key("gang")].phase == Phase::Running
+}
+
+#[test]
+fn jobs_move_to_another_cluster_unless_they_are_tied() {
+    assert!(LAGS.into_iter().all(|lags| starts_after_change_of_cluster("", &[], lags)));
+    assert!(!starts_after_change_of_cluster("require=r0", &[], Lags::default()));
+    assert!(!starts_after_change_of_cluster("prefer=r0", &[], Lags::default()));
+    // The first follower runs, and the second waits.
+    for follower in ["pool=a w=1x1cpu beside=small", "pool=a w=9x8 beside=small"] {
+        assert!(!starts_after_change_of_cluster("", &[follower], Lags::default()));
+    }
+}
+
+#[test]
+fn immovable_job_on_the_cheapest_node_is_passed_over() {
+    let mut world = World::new(&["3xH100", "1xH100"], DELAY_MS, Lags::default());
+    world.pool("a", "");
+    for node in 0..2 {
+        world.start_on(node, &format!("tied{node}"), "pool=a w=1x5xH100 saves=1000 require=r0");
+    }
+    world.start_on(2, "loose", "pool=a w=1x5xH100 saves=5000");
+    world.submit("gang", "pool=a w=1x8 require=r0");
+    world.run(30_000);
+    world.assert_running("gang", 1);
+    assert_eq!(world.victims, 1);
+}

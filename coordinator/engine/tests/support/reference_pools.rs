@@ -360,10 +360,6 @@ pub fn check_preemption(before: &State, p: &Preemption, now: UnixMs) -> Result<(
     let p = &remaining;
     let by = &before.workloads[&p.by];
     let is_ending = |w: &Workload| w.attempts.last().is_some_and(|a| a.stop.is_some());
-    if p.moves {
-        let held_by_pool = held_by_pool(before, |w| lives_in(w, &p.clusters) && !is_ending(w));
-        return check_moves(before, p, (&fleet, of_pool(&held_by_pool, &by.pool), entitlements.get(&by.pool)));
-    }
     // Members that are ending count as gone from the beginning.
     let mut left = before.clone();
     for key in before.workloads.keys() {
@@ -371,6 +367,11 @@ pub fn check_preemption(before: &State, p: &Preemption, now: UnixMs) -> Result<(
         if let Some(resize) = w.attempts.last_mut().and_then(|a| a.resize.as_mut()) {
             resize.leaving.clear();
         }
+    }
+    // Without victims nothing happens, so the gang needs no entitlement.
+    if p.moves && !p.victims.is_empty() {
+        let held_by_pool = held_by_pool(&left, |w| lives_in(w, &p.clusters) && !is_ending(w));
+        return check_moves(before, p, (&fleet, of_pool(&held_by_pool, &by.pool), entitlements.get(&by.pool)));
     }
     for shrink in &p.shrinks {
         let workload = &before.workloads[&shrink.key];

@@ -378,3 +378,23 @@ fn follow_waits_for_attempt_to_run() {
     let at = |part: &str| paths.iter().position(|p| p.contains(part)).unwrap();
     assert!(at("watch") < at("/logs/"), "{paths:?}");
 }
+
+#[test]
+fn followed_job_with_one_pod_at_a_time_repeats_nothing() {
+    let job = |phase| {
+        let mut job = workload_with("w", phase, 1);
+        job["spec"]["batch"]["groups"][0]["count"] = json!(1);
+        job["status"]["completions"] = json!({"total": 2, "succeeded": 1, "indexed": true});
+        job
+    };
+    let mut going_on = job("Running");
+    going_on["status"]["attempts"][0]["endedAt"] = Value::Null;
+    let fake = Fake::start(move |request| match (request.path.starts_with("/logs/"), request.nth) {
+        (true, 0) => Answer::Stream(vec![(0, "w-0 | a\nw-1 | b\n".into())], End::Well),
+        (true, _) => Answer::Stream(vec![(0, "w-1 | b\nw-1 | c\nw-0 | a\n".into())], End::Well),
+        (false, ..2) => ok(going_on.clone()),
+        (false, _) => ok(job("Succeeded")),
+    });
+    let ran = run(&fake.url, &["logs", "w", "-f", "--attempt", "1"]);
+    assert_eq!(ran.stdout, "w-0 | a\nw-1 | b\nw-1 | c\n", "{ran:?}");
+}

@@ -182,8 +182,9 @@ async fn next(changes: &mut Changes, key: &WorkloadKey) -> anyhow::Result<Worklo
 /// Returns the record of a log of which nothing was written yet.
 fn unread(object: &WorkloadObject, worker: Option<u32>, window: LogWindow) -> SeenLog {
     let spec = &object.spec;
-    let has_members =
-        spec.gang().iter().map(|need| u64::from(need.count)).sum::<u64>() > 1 || spec.elastic().count() > 0;
+    let members: u64 = spec.gang().iter().map(|need| u64::from(need.count)).sum();
+    let completions = object.status.as_ref().and_then(|status| status.completions.as_ref());
+    let has_members = members > 1 || completions.is_some_and(|job| job.total > 1) || spec.elastic().count() > 0;
     let is_merged = worker.is_none() && !has_worker_logs(spec) && has_members;
     let now = || UnixMs(UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64));
     let tail =

@@ -10,8 +10,6 @@ use std::hash::{BuildHasher, RandomState};
 use protocol::ids::UnixMs;
 use protocol::log_lines::{MAX_LINE, pieces, split_member, split_time};
 
-/// The most members whose lines are counted separately.
-const MAX_MEMBERS: usize = 100_000;
 /// How much later a line's time can be at a second reading. The time of a local process's latest output is an estimate.
 const TIME_DRIFT_MS: u64 = 5_000;
 
@@ -106,7 +104,6 @@ impl SeenLines {
 
     /// Counts a member's line, and returns true if it is new.
     fn count(&mut self, name: &str, time: Option<UnixMs>, text: &[u8]) -> bool {
-        let name = if self.members.len() < MAX_MEMBERS || self.members.contains_key(name) { name } else { "" };
         let member = self.members.entry(name.to_owned()).or_default();
         member.time = time.or(member.time);
         if member.read == 0 {
@@ -167,6 +164,17 @@ mod tests {
     fn members_in_another_order_are_written_once() {
         let readings = ["a | 1\nb | 1\r\nb | 5%\ra | cu", "b | 1\r\nb | 5%\rb | 6%\ra | 1\na | cut\nc | end"];
         assert_eq!(written(true, None, &readings), "a | 1\nb | 1\r\nb | 5%\rb | 6%\ra | cut\nc | end");
+    }
+
+    #[test]
+    fn each_of_very_many_members_is_counted_apart() {
+        let lines: Vec<String> = (0..100_100).map(|member| format!("m{member} | done\n")).collect();
+        let mut seen = SeenLines::new(true, None);
+        seen.rewind();
+        assert_eq!(seen.take(lines[1..].concat().as_bytes()), lines[1..].concat().as_bytes());
+        seen.rewind();
+        let again: Vec<u8> = lines.iter().rev().flat_map(|line| seen.take(line.as_bytes())).collect();
+        assert_eq!(again, lines[0].as_bytes());
     }
 
     #[test]

@@ -93,7 +93,9 @@ fn check<'p>(state: &State, preemption: &'p Preemption) -> Result<(Vec<Preemptio
         None => entitlements(&state.pools, &preemption.fleet, &demands(state, &held, state.now)),
     };
     let ledger = Ledger::new(state, &preemption.clusters, preemption.fleet.clone(), entitled, held);
-    let rights = Rights::new(state, &ledger, by, preemption.moves, state.now);
+    let reclaiming = Rights::new(state, &ledger, by, false, state.now);
+    let moving = preemption.moves.then(|| Rights::new(state, &ledger, by, true, state.now));
+    let rights = moving.as_ref().unwrap_or(&reclaiming);
     let mut released = PoolAmounts::new();
     let mut seen = BTreeSet::new();
     let mut shrink_reasons = vec![];
@@ -110,10 +112,9 @@ fn check<'p>(state: &State, preemption: &'p Preemption) -> Result<(Vec<Preemptio
         released.entry(workload.pool.clone()).or_default().add_all(&holds(&shrink.members));
     }
     let mut stops = Stops::new();
-    let reclaiming = Rights::new(state, &ledger, by, false, state.now);
     let first_moved = preemption.victims.len() - preemption.moved().len();
     for (index, victim) in preemption.victims.iter().enumerate() {
-        let rights = if index < first_moved { &reclaiming } else { &rights };
+        let rights = if index < first_moved { &reclaiming } else { rights };
         let workload = state.workload(&victim.key).filter(|w| w.uid == victim.uid);
         let live = workload.and_then(Workload::live_attempt).filter(|attempt| attempt.number == victim.attempt);
         // On a busy fleet, one of many victims has nearly always ended meanwhile.

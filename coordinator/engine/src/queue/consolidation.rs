@@ -22,7 +22,7 @@ use crate::state::Workload;
 use crate::state::attained_service::{size, size_of_gang};
 use crate::state::planner_memory::Claim;
 
-/// The time between two searches, in ms: each looks at all attempts of a cluster.
+/// The time between two sweeps with searches, in ms: each search looks at all attempts of a cluster.
 const SEARCH_INTERVAL_MS: u64 = 10_000;
 
 impl<'a> SchedulingPass<'a> {
@@ -31,11 +31,16 @@ impl<'a> SchedulingPass<'a> {
     pub(super) fn consolidate(&mut self) {
         let now = self.context.now;
         let mut gangs: Vec<&'a Workload> = self.reservations.holders().collect();
-        let is_due = self.memory.consolidated_at.is_none_or(|at| at.0.saturating_add(SEARCH_INTERVAL_MS) <= now.0);
-        if gangs.is_empty() || !is_due || self.review.is_paused() || self.focus.is_some() {
+        if gangs.is_empty() || self.review.is_paused() || self.focus.is_some() {
             return;
         }
-        self.next.consolidated_at = Some(now);
+        if self.review.covers(0) && self.memory.consolidated_at.is_none_or(|at| at.plus(SEARCH_INTERVAL_MS) <= now) {
+            self.review.sweep.consolidates = true;
+            self.next.consolidated_at = Some(now);
+        }
+        if !self.review.sweep.consolidates {
+            return;
+        }
         self.next.consolidation_from.retain(|uid, _| gangs.iter().any(|gang| gang.uid == *uid));
         // The budget may not reach all gangs, so they take turns at being first.
         let first = (now.0 / SEARCH_INTERVAL_MS) as usize % gangs.len();
@@ -44,7 +49,9 @@ impl<'a> SchedulingPass<'a> {
             if index > 0 && !self.review.has_budget() {
                 return;
             }
-            self.next.consolidation_from.remove(&gang.uid);
+            if self.review.covers(0) || self.next.consolidation_from(gang.uid) <= Some(now) {
+                self.next.consolidation_from.remove(&gang.uid);
+            }
             let request = self
                 .request_of(gang)
                 .filter(|request| self.ledger.is_entitled_to(&gang.pool, &request.needs, &NOTHING));
@@ -57,13 +64,15 @@ impl<'a> SchedulingPass<'a> {
     fn consolidate_for(&mut self, request: &PlacementRequest<'a>) {
         let now = self.context.now;
         let uid = request.workload.uid;
-        let found = (0..self.placer.targets.len()).filter_map(|cluster| self.moves_in(cluster, request));
-        let Some(moves) = found.min_by_key(Moves::loss) else { return };
+        let Some(moves) = self.cheapest_moves(request) else { return };
         let Some(from) = self.pays_off_from(request, &moves) else { return };
         if from > now {
-            self.next.consolidation_from.insert(uid, from.max(now.plus(SEARCH_INTERVAL_MS)));
+            let from = from.max(now.plus(SEARCH_INTERVAL_MS));
+            let in_earlier_window = self.next.consolidation_from(uid).unwrap_or(from);
+            self.next.consolidation_from.insert(uid, from.min(in_earlier_window));
             return;
         }
+        self.next.consolidation_from.remove(&uid);
         let Moves { set, destinations } = moves;
         self.claim(request, &set, destinations.len());
         let Some(of_gang) = self.claims.of(uid).map(|claim| claim.stored.clone()) else { return };
@@ -99,8 +108,11 @@ impl<'a> SchedulingPass<'a> {
             None => 0,
         };
         let from = now.plus(u64::try_from(ms).unwrap_or(u64::MAX));
+        if !moves.reclaims() {
+            return Some(from);
+        }
         // Borrowers get their delay, and then the search for victims that need no moves has its turn in all clusters.
-        let reclaims_from = blocked_since.max(request.entry.since).plus(self.memory.reclaim_after_ms);
-        Some(if moves.reclaims() { from.max(reclaims_from.plus(SEARCH_INTERVAL_MS)) } else { from })
+        let pool = self.pools.binary_search_by_key(&&request.class.pool, |pool| pool.name).ok()?;
+        Some(from.max(self.reclaims_from(pool, request.entry).plus(SEARCH_INTERVAL_MS)))
     }
 }

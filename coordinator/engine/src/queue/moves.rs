@@ -22,10 +22,11 @@ use crate::placement::architecture::keep_architecture;
 use crate::placement::clusters::{ModelOrder, TargetCluster};
 use crate::placement::evaluation::placements;
 use crate::placement::fit::{BestFit, Fit, GroupAssignment, fit};
+use crate::placement::free_capacity::FreeCapacity;
 use crate::placement::gpu_taints::keep_off_gpu_nodes;
 use crate::placement::obstacles::obstacle_to_cluster;
 use crate::placement::requirements::Requirements;
-use crate::quota::ledger::{NOTHING, PoolAmounts};
+use crate::quota::ledger::NOTHING;
 use crate::quota::reclaim::Rights;
 use crate::state::Workload;
 use crate::state::attained_service::size_of_gang;
@@ -63,7 +64,7 @@ impl<'a> Moves<'a> {
     }
 
     /// Returns a key that orders the moves of different clusters, the least disruptive first.
-    pub(super) fn loss(&self) -> impl Ord + use<> {
+    fn loss(&self) -> impl Ord + use<> {
         let leaves_cluster = self.destinations.iter().any(|destination| destination.cluster != self.set.cluster);
         (self.reclaims(), leaves_cluster, self.set.lost_work())
     }
@@ -80,17 +81,19 @@ struct MoveSearch<'s, 'a> {
 }
 
 impl<'a> SchedulingPass<'a> {
-    /// Returns the workloads of a cluster that lose least if they move for a gang.
-    pub(super) fn moves_in(&mut self, cluster: usize, request: &PlacementRequest<'a>) -> Option<Moves<'a>> {
+    /// Returns the moves for a gang that lose least, in any cluster under review.
+    pub(super) fn cheapest_moves(&mut self, request: &PlacementRequest<'a>) -> Option<Moves<'a>> {
+        let in_fleet = self.placer.targets.values().map(free_gpus).sum();
+        let found = self.review.window.clone().filter_map(|cluster| self.moves_in(cluster, request, in_fleet));
+        found.min_by_key(Moves::loss)
+    }
+
+    fn moves_in(&mut self, cluster: usize, request: &PlacementRequest<'a>, free_in_fleet: u64) -> Option<Moves<'a>> {
         let uses_gpus = request.class.total.gpu_milli > 0;
         let size = size_of_gang(&request.gang);
         let target = Some(self.placer.targets.at(cluster)).filter(|target| request.permits(target))?;
-        let free_gpus = |target: &TargetCluster<'_>| target.initially_free().of(&Resource::Gpu);
-        let free = match uses_gpus {
-            true => self.placer.targets.values().map(free_gpus).sum(),
-            false => target.initially_free().of(&Resource::Cpu),
-        };
-        let free_elsewhere = free.saturating_sub(free_gpus(target));
+        let free = if uses_gpus { free_in_fleet } else { target.initially_free().of(&Resource::Cpu) };
+        let free_elsewhere = free_in_fleet - free_gpus(target);
         // Moved workloads take as much as they free: there must be enough capacity for the gang, only not on whole nodes.
         if free >= size
             && let Some(moves) = self.search_moves(cluster, request, false)
@@ -103,8 +106,7 @@ impl<'a> SchedulingPass<'a> {
             && !self.earmarks.all.contains_key(&request.workload.uid)
             && self.ledger.has_borrowers();
         may_reclaim.then(|| self.survey(cluster))?;
-        let reclaimable = self.review.surveys.get(&cluster)?.reclaimable.as_ref()?;
-        let gpus: u64 = reclaimable.by_node().map(|(_, free)| free.gpu_milli).sum();
+        let gpus = self.review.surveys.get(&cluster)?.reclaimable_gpus;
         (gpus + free_elsewhere >= size).then(|| self.search_moves(cluster, request, true))?
     }
 
@@ -166,25 +168,45 @@ impl<'a> SchedulingPass<'a> {
             Reverse(pick.members.iter().map(|group| (group.each.gpu_milli, group.each.cpu_milli)).max())
         });
         let destinations: Vec<_> = moved.iter().map_while(|pick| self.destination(&mut search, pick)).collect();
-        let has_quota = !reclaims || self.has_quota_for(request, &set);
+        let is_complete = destinations.len() == moved.len() && (!reclaims || self.reclaim_quota(&mut search, &set));
         search.borrowers.iter().for_each(|pick| self.ledger.spare(&pick.workload.pool, &pick.held));
         self.review.surveys.extend(search.surveys);
-        if destinations.len() < moved.len() || !has_quota {
+        if !is_complete {
             return Err(moved.into_iter().nth(destinations.len()).map(Box::new));
         }
         set.victims = search.borrowers.into_iter().chain(moved).collect();
         Ok(Moves { set, destinations })
     }
 
-    /// Returns true if a gang has quota on these nodes once the ending attempts are gone.
-    fn has_quota_for(&self, request: &PlacementRequest<'a>, set: &VictimSet<'a>) -> bool {
+    /// Adds borrowers until a gang has quota on its nodes. Free GPUs don't give it any under a limit or beside a STATIC
+    /// reservation. Returns false if there are too few.
+    fn reclaim_quota(&mut self, search: &mut MoveSearch<'_, 'a>, set: &VictimSet<'a>) -> bool {
         let PlanContext { state, now } = self.context;
-        let rights = Rights::new(state, &self.ledger, request.workload, false, now);
-        let held = would_hold(self.placer.targets.at(set.cluster), &request.gang, &set.assignments);
-        let none = PoolAmounts::new();
-        rights.exceeded_entitlement(&held, &none, false).is_none()
-            && rights.exceeded_limit(&held, &none).is_none()
-            && self.ledger.static_shortage(&request.class.pool, &held, &none).is_none()
+        let PlacementRequest { workload: owner, gang, .. } = search.request;
+        let cluster = set.cluster;
+        let target = self.placer.targets.at(cluster);
+        let rights = &Rights::new(state, &self.ledger, owner, false, now);
+        let scope = Some(Scope { other_pools: true, only_attempts: true, ..Scope::default() });
+        let query = Query { rights, scope, owner, gang, access: &search.access, target, cluster };
+        let held = would_hold(target, gang, &set.assignments);
+        let victims = query.for_quota(&held, &mut self.review.surveys, &mut self.review.victim_work);
+        victims.is_some_and(|victims| self.add_borrowers(search, victims))
+    }
+
+    /// Counts on the end of borrowers. Returns false if one has not reached its minimum run time.
+    fn add_borrowers(&mut self, search: &mut MoveSearch<'_, 'a>, victims: Vec<Pick<'a>>) -> bool {
+        if victims.iter().any(|victim| victim.protected_until().is_some()) {
+            return false;
+        }
+        for victim in victims {
+            if let Some(survey) = self.review.surveys.get_mut(&victim.cluster) {
+                search.surveys.entry(victim.cluster).or_insert_with(|| survey.clone());
+                survey.preempt(self.placer.targets.at(victim.cluster), &victim, None);
+            }
+            self.ledger.preempt(&victim.workload.pool, &victim.held);
+            search.borrowers.push(victim);
+        }
+        true
     }
 
     fn is_borrowed_from(&self, request: &PlacementRequest<'a>, pick: &Pick<'a>) -> bool {
@@ -248,7 +270,7 @@ impl<'a> SchedulingPass<'a> {
             requirements.remote_data(info).0 <= requirements.remote_data(&from.cluster.info).0
                 && obstacle_to_cluster(to, &requirements, framework, gang).is_none()
         };
-        (1..=to.initially_free().of(&Resource::Gpu)).contains(&pick.held.of(&Resource::Gpu))
+        (1..=free_gpus(to)).contains(&pick.held.of(&Resource::Gpu))
             && from.profiles().has_arm() == to.profiles().has_arm()
             && is_preferred()
             && pick.members.iter().all(is_as_cheap)
@@ -267,15 +289,21 @@ impl<'a> SchedulingPass<'a> {
         gang: &[GroupNeed],
         access: &ReservationAccess,
     ) -> Option<Vec<GroupAssignment>> {
-        self.survey(cluster);
-        let target = self.placer.targets.at(cluster);
-        let outlook = &mut self.review.surveys.get_mut(&cluster)?.outlook;
-        outlook.set_marks(target.free_capacity.marks());
-        self.review.victim_work += 3 + target.nodes().len() / 256;
-        match fit(outlook, access, &target.shapes(gang, ModelOrder::InOrder, Some(workload)), &BestFit) {
+        let target = self.placer.targets.at_mut(cluster);
+        let shapes = target.shapes(gang, ModelOrder::InOrder, Some(workload));
+        let fit_on = |capacity: &mut FreeCapacity| match fit(capacity, access, &shapes, &BestFit) {
             Fit::Fits(assignments, _) => Some(assignments),
             Fit::No | Fit::NotFound => None,
+        };
+        self.review.victim_work += 3 + target.nodes().len() / 256;
+        // A survey outside the window is too expensive to make on the off chance.
+        if !self.review.covers(cluster) && !self.review.surveys.contains_key(&cluster) {
+            fit_on(&mut target.free_capacity)?;
         }
+        self.survey(cluster);
+        let outlook = &mut self.review.surveys.get_mut(&cluster)?.outlook;
+        outlook.set_marks(self.placer.targets.at(cluster).free_capacity.marks());
+        fit_on(outlook)
     }
 
     /// Adds borrowers that make room for a moved workload in its cluster.
@@ -292,17 +320,12 @@ impl<'a> SchedulingPass<'a> {
         let scope = Some(Scope { other_pools: true, only_attempts: true, ignores_quota: true, ..Scope::default() });
         let query = Query { rights, scope, owner, gang, access: &search.access, target, cluster };
         let set = query.run(&mut self.review.surveys, &mut self.review.victim_work).ok()?;
-        if set.victims.iter().any(|victim| victim.protected_until().is_some()) {
-            return None;
-        }
-        let survey = self.review.surveys.get_mut(&cluster)?;
-        for victim in set.victims {
-            survey.preempt(target, &victim, None);
-            self.ledger.preempt(&victim.workload.pool, &victim.held);
-            search.borrowers.push(victim);
-        }
-        Some(set.assignments)
+        self.add_borrowers(search, set.victims).then_some(set.assignments)
     }
+}
+
+fn free_gpus(target: &TargetCluster<'_>) -> u64 {
+    target.initially_free().of(&Resource::Gpu)
 }
 
 /// Returns the gang of a running workload with its present architecture and GPU models, so that its image

@@ -1,4 +1,4 @@
-//! The budget for searches that look at running attempts: those for victims, and for nodes to reserve.
+//! The budget for searches that look at running attempts: those for victims, for moves, and for nodes to reserve.
 //!
 //! On a small fleet every plan makes all of them. On a large one that would delay the workloads that simply fit. So a
 //! plan reviews a window of clusters, stops when its budget is spent, and the plans right after it search nothing.
@@ -78,6 +78,7 @@ impl<'a> Review<'a> {
         if sweep.window >= sizes.len() || sizes.iter().sum::<usize>() <= WINDOW {
             sweep.window = 0;
         }
+        sweep.consolidates &= sweep.window > 0;
         sweep.pauses_until.take_if(|until| *until <= now);
         let mut window = sweep.window..sweep.window;
         let mut covered = 0;

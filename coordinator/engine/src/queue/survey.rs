@@ -75,6 +75,8 @@ pub(super) struct Survey<'a> {
     pub(super) outlook: FreeCapacity,
     /// The same with all cpu and memory, and the GPUs of pools that exceed their entitlements. `None` without pools.
     pub(super) reclaimable: Option<FreeCapacity>,
+    /// All its GPUs, in thousandths.
+    pub(super) reclaimable_gpus: u64,
     pub(super) candidates: Candidates<'a>,
     pub(super) rows: Arc<NodeRows>,
     nodes: &'a [NodeCapacity],
@@ -111,6 +113,7 @@ impl<'a> SchedulingPass<'a> {
         let mut survey = Survey {
             outlook: target.free_capacity.unranked_copy(),
             reclaimable: None,
+            reclaimable_gpus: 0,
             candidates: Candidates::default(),
             rows: target.node_rows(),
             nodes: target.nodes(),
@@ -143,6 +146,7 @@ impl<'a> SchedulingPass<'a> {
         }
         survey.candidates.index(survey.nodes.len(), &self.ledger);
         survey.reclaimable = (!state.pools.is_unconfigured()).then(|| survey.without_borrowers());
+        survey.reclaimable_gpus = survey.reclaimable.as_ref().map_or(0, gpus_of);
         self.review.surveys.insert(cluster, survey);
     }
 }
@@ -275,7 +279,7 @@ impl<'a> Survey<'a> {
 
     /// Returns the GPUs that will be free, in thousandths.
     pub(super) fn free_gpus(&self) -> u64 {
-        self.outlook.by_node().map(|(_, free)| free.gpu_milli).sum()
+        gpus_of(&self.outlook)
     }
 
     fn without_borrowers(&self) -> FreeCapacity {
@@ -301,6 +305,10 @@ impl<'a> Survey<'a> {
         });
         FreeCapacity::new(nodes)
     }
+}
+
+fn gpus_of(capacity: &FreeCapacity) -> u64 {
+    capacity.by_node().map(|(_, free)| free.gpu_milli).sum()
 }
 
 /// Returns by when the ending members of an attempt will be gone, if it has any and they are not long overdue.

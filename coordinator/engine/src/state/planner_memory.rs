@@ -81,6 +81,8 @@ pub(crate) struct Sweep {
     pub(crate) pauses_until: Option<UnixMs>,
     /// The index of the first cluster that is being searched.
     pub(crate) window: usize,
+    /// Whether this sweep also looks for consolidations.
+    pub(crate) consolidates: bool,
     /// The searches that the budget has interrupted, by window.
     pub(crate) unfinished: OrdMap<usize, SearchProgress>,
     /// The gangs whose reservations have had their turn, by window.

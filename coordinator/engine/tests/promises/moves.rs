@@ -9,7 +9,7 @@ use crate::support::key;
 
 /// Returns a full cluster in which `b` has one job on each node within its reservation, and `c` borrows the rest.
 /// Their parent has reached its limit.
-fn pinned_by_entitled_jobs(nodes: usize, lags: Lags, settings: &str) -> World {
+fn pinned_by_entitled_jobs(nodes: usize, lags: Lags, settings: &str, options: &str) -> World {
     let mut world = World::new(&[format!("{nodes}xH100")], DELAY_MS, lags);
     world.pool("team", &format!("gpu={0}/{0}/1", nodes * 8));
     world.pool("a", &format!("gpu={} parent=team", nodes * 4));
@@ -18,7 +18,7 @@ fn pinned_by_entitled_jobs(nodes: usize, lags: Lags, settings: &str) -> World {
     for node in 0..nodes {
         world.start_on(node, &format!("small{node}"), "pool=b w=1x1xH100 saves=1000");
     }
-    world.submit_many("borrower", nodes * 7, "pool=c w=1x1");
+    world.submit_many("borrower", nodes * 7, &format!("pool=c w=1x1 {options}"));
     world.run(2_000);
     world.assert_running("borrower", nodes * 7);
     world
@@ -27,7 +27,7 @@ fn pinned_by_entitled_jobs(nodes: usize, lags: Lags, settings: &str) -> World {
 #[test]
 fn entitled_jobs_move_to_reclaimed_gpus() {
     for (lags, nodes) in LAGS.into_iter().zip([2, 8, 4].into_iter().cycle()) {
-        let mut world = pinned_by_entitled_jobs(nodes, lags, "");
+        let mut world = pinned_by_entitled_jobs(nodes, lags, "", "");
         world.submit("gang", &format!("pool=a w={}x8", nodes / 2));
         churn(&mut world, 40_000);
         world.assert_running("gang", 1);
@@ -39,12 +39,77 @@ fn entitled_jobs_move_to_reclaimed_gpus() {
 
 #[test]
 fn moves_wait_for_the_minimum_run_time_of_borrowers() {
-    let mut world = pinned_by_entitled_jobs(2, Lags::default(), "minrun=60000");
+    let mut world = pinned_by_entitled_jobs(2, Lags::default(), "minrun=60000", "");
     world.submit("gang", "pool=a w=1x8");
     world.run(55_000);
     assert_eq!(world.victims, 0);
     world.run(25_000);
     world.assert_running("gang", 1);
+}
+
+#[test]
+fn moves_reclaim_quota_beside_gpus_that_must_stay_free() {
+    for (parent, other) in [("gpu=16/-/1", "gpu=8/-/1/static"), ("gpu=16/16/1", "")] {
+        let mut world = World::new(&["3xH100"], DELAY_MS, Lags::default());
+        world.pool("team", parent);
+        world.pool("other", other);
+        world.pool("a", "gpu=8 parent=team");
+        world.pool("b", "gpu=8 parent=team");
+        world.pool("c", "parent=team");
+        for (node, borrowers) in [5, 4, 4].into_iter().enumerate() {
+            world.start_on(node, &format!("small{node}"), "pool=b w=1x1xH100 saves=1000");
+            for number in 0..borrowers {
+                world.start_on(node, &format!("borrower{node}{number}"), "pool=c w=1x1xH100");
+            }
+        }
+        world.submit("gang", "pool=a w=1x8");
+        world.run(40_000);
+        world.assert_running("gang", 1);
+        world.assert_running("small", 3);
+        world.assert_running("borrower", 5);
+        assert_eq!(world.victims, 8 + 1);
+    }
+}
+
+#[test]
+fn grace_period_of_borrowers_counts_as_loss_of_moved_jobs() {
+    let mut world = pinned_by_entitled_jobs(2, Lags::default(), "", "grace=400000");
+    world.submit("gang", "pool=a w=1x8");
+    // One GPU for 400 s is as much as the gang's eight for 50 s.
+    world.run(45_000);
+    assert_eq!(world.victims, 0);
+    world.run(25_000);
+    assert_eq!(world.victims, 8 + 1);
+}
+
+#[test]
+fn jobs_move_in_clusters_beyond_the_first_window() {
+    let mut world = World::new(&["3001xcpu", "2xH100"], DELAY_MS, Lags::default());
+    world.pool("a", "");
+    for (name, gpus) in [("small0", 1), ("filler", 7), ("small1", 1)] {
+        world.submit(name, &format!("pool=a w=1x{gpus} saves=1000"));
+        world.run(500);
+    }
+    world.cancel("filler");
+    world.submit("gang", "pool=a w=1x8");
+    world.run(20_000);
+    world.assert_running("gang", 1);
+    world.assert_running("small", 2);
+    assert_eq!(world.victims, 1);
+}
+
+#[test]
+fn jobs_move_to_no_dearer_cluster() {
+    for (milli, gangs) in [(1_000, 1), (2_000, 1), (2_001, 0)] {
+        let mut world = World::new(&["2xH100", "1xH100"], DELAY_MS, Lags::default());
+        world.set_price(0, "H100", 2_000);
+        world.set_price(1, "H100", milli);
+        world.pool("a", "");
+        world.start_on(0, "small", "pool=a w=1x1xH100 saves=1000");
+        world.submit("gang", "pool=a w=2x8");
+        world.run(30_000);
+        world.assert_running("gang", gangs);
+    }
 }
 
 /// Returns whether a gang starts for which a job with these options would have to move to another cluster.

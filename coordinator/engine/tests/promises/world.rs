@@ -8,13 +8,13 @@ use engine::commands::{Binding, Command, Expect};
 use engine::plan::{PlanCache, PlanLimits, PlannerMemory, explain, plan_again, plan_on};
 use engine::reasons::{Decision, Explanation, Waiting};
 use engine::{Level, State};
-use protocol::control::{GroupPlacement, NodeShare};
+use protocol::control::{ClusterInfo, GroupPlacement, NodeShare, Price};
 use protocol::ids::*;
 use protocol::resources::{Cpu, Memory, Span};
 
 use super::agent::{Agent, Lags, Program};
 use super::oracle::{Node, Oracle, Violation};
-use crate::support::{cluster, info, key, node, resources, script, uid};
+use crate::support::{cluster, info, key, node, price, resources, script, uid};
 
 const TICK_MS: u64 = 100;
 /// The coordinator's time between plans while nothing changes, and its limit on the bindings of one plan.
@@ -105,11 +105,20 @@ impl World {
         world.require(Command::BeginTerm { term: Term(1) });
         for (number, nodes) in clusters.iter().enumerate() {
             world.tell(format!("cluster c{number} {}", nodes.as_ref()));
-            let info = info(&format!("c{number}"), &format!("r{number}"));
-            let last_command = CommandNumber(0);
-            world.require(Command::Join { info, incarnation: Incarnation(1), last_command, attempts: vec![] });
+            world.join(number, vec![]);
         }
         world
+    }
+
+    fn join(&mut self, number: usize, prices: Vec<Price>) {
+        let info = ClusterInfo { prices, ..info(&format!("c{number}"), &format!("r{number}")) };
+        let last_command = CommandNumber(0);
+        self.require(Command::Join { info, incarnation: Incarnation(1), last_command, attempts: vec![] });
+    }
+
+    /// Sets the price of a model in a cluster that has had no job yet.
+    pub fn set_price(&mut self, cluster: usize, model: &str, milli: u64) {
+        self.join(cluster, vec![price(model, milli)]);
     }
 
     /// Sets a pool in the words of scripts.

@@ -129,6 +129,30 @@ impl<'a> Query<'_, 'a> {
         best.ok_or(failure)
     }
 
+    /// Returns victims in any surveyed cluster that give the gang quota for `held`, if there are enough.
+    pub(in crate::queue) fn for_quota(
+        &self,
+        held: &Amounts,
+        surveys: &mut BTreeMap<usize, Survey<'a>>,
+        work: &mut usize,
+    ) -> Option<Vec<Pick<'a>>> {
+        let mut survey = surveys.remove(&self.cluster)?;
+        let victims = {
+            let mut search = Search {
+                query: self,
+                offers: &Offers::default(),
+                strategy: Strategy::OneByOne,
+                trial: Trial::new(&mut survey, self.target, &[], self.access),
+                selection: Selection::new(self.rights),
+            };
+            let has_quota = search.free_quota(held, surveys);
+            *work += search.trial.work;
+            search.selection.into_victims().filter(|_| has_quota)
+        };
+        surveys.insert(self.cluster, survey);
+        victims
+    }
+
     /// Tries one strategy after the other. `others` are the surveys of the other clusters.
     fn search(
         &self,

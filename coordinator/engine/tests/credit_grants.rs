@@ -1,5 +1,4 @@
-//! Credit grants settle at any time. If one grant ended another, and that one the first, they would
-//! be written to the log over and over.
+//! Pools earn credit for what they miss, and spend it on raised entitlements.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +10,12 @@ use protocol::control::AttemptState;
 use protocol::ids::{Term, UnixMs};
 use protocol::pool::{Amounts, Resource};
 use protocol::resources::Span;
+use protocol::workload::WorkloadSpec;
 
 const NODES: u64 = 37;
 const GPUS: u64 = 8;
-const HOUR: u64 = 3_600_000;
+const MINUTE: u64 = 60_000;
+const HOUR: u64 = 60 * MINUTE;
 /// More than two for each pool.
 const MAX_PLANS: usize = 40;
 
@@ -54,6 +55,7 @@ const POOLS: [Pool; 15] = [
     pool((46, 51), 17, (0, 0), 0),
 ];
 
+/// If one grant ended another, and that one the first, they would be written to the log over and over.
 #[test]
 fn credit_grants_converge() {
     let name = |at: usize| format!("p{at:02}");
@@ -95,5 +97,86 @@ fn credit_grants_converge() {
         }
         plans += 1;
         assert!(plans < MAX_PLANS, "the grants do not settle: {:?}", world.state.pools.credit_grants());
+    }
+}
+
+/// Returns a cluster of 24 GPUs. While both pools want all of it, `maps` is entitled to 10.
+fn two_pools() -> OneCluster {
+    OneCluster::new(3, GPUS, &[("ads", "gpu=8/-/1"), ("maps", "gpu=4/-/1")], 30_000)
+}
+
+fn submit(world: &mut OneCluster, name: &str, pool: &str, nodes: u32, lasts_ms: Option<u64>) {
+    world.submit(name, (nodes, GPUS), |spec| {
+        spec.pool = Some(script::pool(pool).into());
+        spec.expected_duration = lasts_ms.map(Span);
+    });
+    world.plan();
+}
+
+/// Returns the minutes until a plan makes a grant, and those for which it lasts.
+fn next_grant(world: &mut OneCluster) -> Option<(u64, u64)> {
+    (1..=300).find_map(|minutes| {
+        world.now_ms += MINUTE;
+        let grant = world.plan().credit_grants.pop()?.grant?;
+        Some((minutes, (grant.until.0 - world.now_ms) / MINUTE))
+    })
+}
+
+#[test]
+fn grant_begins_after_half_an_hour_of_credit_and_lasts_a_turn() {
+    for (lasts_ms, turn) in [(None, 60), (Some(9 * HOUR), 120)] {
+        let mut world = two_pools();
+        submit(&mut world, "other", "ads", 3, None);
+        submit(&mut world, "gang", "maps", 2, lasts_ms);
+        // Missing 10 GPUs for 18 minutes pays for the other 6 of the gang for 30.
+        assert_eq!(next_grant(&mut world), Some((18, turn)));
+    }
+}
+
+#[test]
+fn idle_pool_keeps_its_credit_and_earns_none() {
+    let mut world = two_pools();
+    submit(&mut world, "other", "ads", 3, None);
+    submit(&mut world, "first", "maps", 2, None);
+    world.now_ms += 12 * MINUTE;
+    world.apply(Command::Cancel { key: key("first") }).unwrap();
+    world.plan();
+    world.now_ms += 5 * HOUR;
+    submit(&mut world, "second", "maps", 2, None);
+    assert_eq!(next_grant(&mut world), Some((6, 60)));
+}
+
+#[test]
+fn idle_pool_keeps_its_debt() {
+    let mut world = two_pools();
+    submit(&mut world, "borrower", "maps", 3, None);
+    world.report("borrower", AttemptState::Running);
+    submit(&mut world, "other", "ads", 3, None);
+    // It holds 14 GPUs too many for ten minutes, which it repays by missing 10 for 14.
+    world.now_ms += 10 * MINUTE;
+    world.report("borrower", AttemptState::Succeeded);
+    assert_eq!(world.plan().bindings.len(), 1);
+    world.plan();
+    submit(&mut world, "gang", "maps", 2, None);
+    assert_eq!(next_grant(&mut world), Some((14 + 18, 60)));
+}
+
+#[test]
+fn pool_at_its_entitlement_needs_credit_for_eight_hours() {
+    for (missed_ms, expected) in [(47 * MINUTE, None), (48 * MINUTE, Some((1, 8 * 60)))] {
+        let mut world = two_pools();
+        submit(&mut world, "other", "ads", 3, None);
+        let in_pool = |pool| move |spec: &mut WorkloadSpec| spec.pool = Some(script::pool(pool).into());
+        world.submit("within", (10, 1), in_pool("maps"));
+        world.plan();
+        // It misses 10 GPUs, and then both pools get what they are entitled to.
+        world.now_ms += missed_ms;
+        world.report("other", AttemptState::Succeeded);
+        world.submit("rest", (14, 1), in_pool("ads"));
+        assert_eq!(world.plan().bindings.len(), 2);
+        world.submit("more", (1, 1), in_pool("maps"));
+        world.submit("rival", (8, 1), in_pool("ads"));
+        world.plan();
+        assert_eq!(next_grant(&mut world), expected);
     }
 }

@@ -2,9 +2,9 @@
 //!
 //! A gang that is larger than its pool's entitlement would never start while all other pools use
 //! theirs. But pools earn credit for what they did not get (`state::credit`). Once a pool's credit
-//! pays for a turn ([`TURN_MS`]) of what one of its first preemptible gangs lacks, its entitlement
-//! is raised by just that, until the credit is used up. Reservations of other pools are not
-//! touched; the rest of the fleet is divided as always.
+//! pays for a while ([`PREPAID_MS`]) of what one of its first preemptible gangs lacks, its entitlement
+//! is raised by just that: for a turn ([`TURN_MS`]), or until the credit is used up if that is later.
+//! Reservations of other pools are not touched; the rest of the fleet is divided as always.
 //!
 //! A plan makes at most one new grant, to the pool that has missed most of its entitlement. It makes none that
 //! would not let the gang start, and none that would take away what another grant gives: its gang
@@ -31,8 +31,14 @@ use crate::state::usage::needs;
 /// The bounds of a gang's turn, in ms. A turn is as long as the gang's earlier attempts have run:
 /// most jobs end soon, and one that has run for long is likely to go on. The upper bound applies to
 /// gangs that declare their duration. A shorter turn would achieve little for the work that others
-/// lose by it. A longer one leaves pools whose gangs end earlier with less than their entitlement.
+/// lose by it. A longer one would make the other pools wait longer for theirs.
 const TURN_MS: (u64, u64) = (3_600_000, 2 * 3_600_000);
+/// How much of a turn a pool's credit must pay for in advance, in ms. The rest becomes its debt. A pool
+/// that had to save for all of it would always be behind its entitlement, and never ahead.
+const PREPAID_MS: u64 = TURN_MS.0 / 2;
+/// The same for a pool that holds its entitlement already. Each further GPU costs another pool a job,
+/// so credit is better spent on few GPUs for long than on many for one turn.
+const PREPAID_BEYOND_MS: u64 = 8 * 3_600_000;
 /// The longest time until a grant is decided anew, in ms.
 const MAX_GRANT_MS: u64 = 24 * 3_600_000;
 /// The shortest time that a grant lasts, or is renewed for, in ms. One grant may remove the reason
@@ -95,7 +101,9 @@ impl<'a> SchedulingPass<'a> {
         let state = self.context.state;
         let usage = &state.indices.usage;
         let mut credit = before.at(self.context.now);
-        credit.retain(|pool| usage.contains_key(pool));
+        // Otherwise a pool would lose its credit, or shed its debt, whenever it has no workloads.
+        credit.retain(|pool| state.pools.is_leaf(pool));
+        credit.clear_rates();
         credit.set_granted(state.pools.credit_grants().keys());
         for pool in usage.keys() {
             for resource in divided {
@@ -155,7 +163,7 @@ struct GrantCandidate<'p> {
     missed_ms: u128,
     /// The entitlement that it would need.
     to: Amounts,
-    /// For how long its credit pays for that, in ms.
+    /// The length of the grant, in ms.
     lasts_ms: u64,
 }
 
@@ -181,7 +189,7 @@ impl<'p, 'a> GrantDecision<'p, 'a> {
         })
     }
 
-    /// Returns the length of a gang's turn, in ms: a pool's credit must pay for as much.
+    /// Returns the length of a gang's turn, in ms.
     fn turn_ms(&self, gang: &Workload) -> u64 {
         if gang.spec.expected_duration.is_some() {
             return TURN_MS.1;
@@ -189,6 +197,12 @@ impl<'p, 'a> GrantDecision<'p, 'a> {
         let attained = u128::from(gang.attained_service(self.pass.context.now)) * 1000;
         let ms = attained / u128::from(size_of_gang(&gang.spec.gang()).max(1));
         u64::try_from(ms).unwrap_or(u64::MAX).clamp(TURN_MS.0, TURN_MS.1)
+    }
+
+    /// Returns for how long a pool's credit must pay for such an entitlement before it gets it, in ms.
+    fn prepaid_ms(&self, pool: &PoolName, to: &Amounts) -> u64 {
+        let is_behind = |resource| self.held(pool, resource) < self.floors.of(pool, resource).max(1);
+        if to.0.keys().any(is_behind) { PREPAID_MS } else { PREPAID_BEYOND_MS }
     }
 
     /// Returns for how long a pool's credit pays for such an entitlement, in ms, or `None` if it
@@ -244,7 +258,8 @@ impl<'p, 'a> GrantDecision<'p, 'a> {
         let waiting = state.indices.usage.iter().filter(|(_, usage)| !usage.queue.is_empty());
         let candidates = waiting.filter_map(|(pool, _)| {
             let mut affordable = self.lacking(pool).map_while(|(gang, to)| {
-                let lasts_ms = self.lasts_ms(pool, &to).filter(|ms| *ms >= self.turn_ms(gang))?;
+                let paid_ms = self.lasts_ms(pool, &to).filter(|ms| *ms >= self.prepaid_ms(pool, &to))?;
+                let lasts_ms = paid_ms.max(self.turn_ms(gang));
                 Some(GrantCandidate { pool, missed_ms: self.missed_ms(pool, &to), to, lasts_ms })
             });
             let candidate = affordable.find(|candidate| self.fits(candidate, false))?;

@@ -102,6 +102,14 @@ impl EntitlementCredit {
         }
     }
 
+    /// Keeps all balances as they are until they get a new rate.
+    pub(crate) fn clear_rates(&mut self) {
+        self.balances.retain(|_, balance| {
+            balance.rate = 0;
+            balance.sum != 0
+        });
+    }
+
     /// Forgets the balances of all pools for which `is_kept` is false.
     pub(crate) fn retain(&mut self, is_kept: impl Fn(&PoolName) -> bool) {
         self.balances.retain(|(pool, _), _| is_kept(pool));

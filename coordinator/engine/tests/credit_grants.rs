@@ -105,6 +105,10 @@ fn two_pools() -> OneCluster {
     OneCluster::new(3, GPUS, &[("ads", "gpu=8/-/1"), ("maps", "gpu=4/-/1")], 30_000)
 }
 
+fn in_pool(pool: &str) -> impl FnOnce(&mut WorkloadSpec) {
+    |spec| spec.pool = Some(script::pool(pool).into())
+}
+
 fn submit(world: &mut OneCluster, name: &str, pool: &str, nodes: u32, lasts_ms: Option<u64>) {
     world.submit(name, (nodes, GPUS), |spec| {
         spec.pool = Some(script::pool(pool).into());
@@ -166,7 +170,6 @@ fn pool_at_its_entitlement_needs_credit_for_eight_hours() {
     for (missed_ms, expected) in [(47 * MINUTE, None), (48 * MINUTE, Some((1, 8 * 60)))] {
         let mut world = two_pools();
         submit(&mut world, "other", "ads", 3, None);
-        let in_pool = |pool| move |spec: &mut WorkloadSpec| spec.pool = Some(script::pool(pool).into());
         world.submit("within", (10, 1), in_pool("maps"));
         world.plan();
         // It misses 10 GPUs, and then both pools get what they are entitled to.
@@ -178,5 +181,27 @@ fn pool_at_its_entitlement_needs_credit_for_eight_hours() {
         world.submit("rival", (8, 1), in_pool("ads"));
         world.plan();
         assert_eq!(next_grant(&mut world), expected);
+    }
+}
+
+#[test]
+fn grant_that_bypasses_a_pool_ends_when_that_has_room() {
+    for (blocked_until, expected) in [(4 * HOUR, Some(4 * HOUR)), (200 * MINUTE, None)] {
+        // Of the 16 unreserved GPUs, the grant of `ops` has 8. The gang of `maps` needs 12, and that of `news` 6.
+        let pools = ["ads", "maps", "news", "ops"].map(|name| (name, "gpu=4/-/1"));
+        let mut world = OneCluster::new(4, GPUS, &pools, 30_000);
+        submit(&mut world, "other", "ads", 4, None);
+        world.submit("granted", (12, 1), in_pool("ops"));
+        let to = Amounts(BTreeMap::from([(Resource::Gpu, 12_000)]));
+        let grant = Some(CreditGrant { to, until: UnixMs(blocked_until) });
+        let command = GrantCredit { term: Term(1), pool: script::pool("ops"), grant };
+        world.apply(Command::GrantCredit(Box::new(command))).unwrap();
+        submit(&mut world, "large", "maps", 2, None);
+        world.now_ms = 40 * MINUTE;
+        world.submit("small", (10, 1), in_pool("news"));
+        world.plan();
+        world.now_ms = 150 * MINUTE;
+        let made = world.plan().credit_grants.pop().map(|made| (made.pool, made.grant.unwrap().until.0));
+        assert_eq!(made, expected.map(|until| (script::pool("news"), until)));
     }
 }

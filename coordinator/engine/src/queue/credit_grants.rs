@@ -9,16 +9,17 @@
 //! A plan makes at most one new grant, to the pool that has missed most of its entitlement. It makes none that
 //! would not let the gang start, and none that would take away what another grant gives: its gang
 //! would be stopped, and the two would take turns. But when a grant expires, a pool that has missed
-//! more goes first.
+//! more goes first, and grants that bypass such a pool end when there is room for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use itertools::Itertools;
 use protocol::ids::{PoolName, UnixMs};
 use protocol::pool::{Amounts, Resource};
 use protocol::workload::Preemptible;
 
-use super::SchedulingPass;
 use super::request::ClassId;
+use super::{PlanContext, SchedulingPass};
 use crate::commands::GrantCredit;
 use crate::quota::admission::could_ever_admit;
 use crate::quota::division::{Entitlements, allocation_unit, with_grants, without_grants};
@@ -163,7 +164,8 @@ struct GrantCandidate<'p> {
     missed_ms: u128,
     /// The entitlement that it would need.
     to: Amounts,
-    /// The length of the grant, in ms.
+    /// The shortest and the full length of the grant, in ms.
+    turn_ms: u64,
     lasts_ms: u64,
 }
 
@@ -259,10 +261,11 @@ impl<'p, 'a> GrantDecision<'p, 'a> {
         let candidates = waiting.filter_map(|(pool, _)| {
             let mut affordable = self.lacking(pool).map_while(|(gang, to)| {
                 let paid_ms = self.lasts_ms(pool, &to).filter(|ms| *ms >= self.prepaid_ms(pool, &to))?;
-                let lasts_ms = paid_ms.max(self.turn_ms(gang));
-                Some(GrantCandidate { pool, missed_ms: self.missed_ms(pool, &to), to, lasts_ms })
+                let turn_ms = self.turn_ms(gang);
+                let lasts_ms = paid_ms.max(turn_ms);
+                Some(GrantCandidate { pool, missed_ms: self.missed_ms(pool, &to), to, turn_ms, lasts_ms })
             });
-            let candidate = affordable.find(|candidate| self.fits(candidate, false))?;
+            let candidate = affordable.find(|candidate| self.fits(candidate, |_| false))?;
             let grant = state.pools.credit_grants().get(pool);
             let has_grant =
                 grant.is_some_and(|grant| candidate.to.iter().all(|(resource, to)| grant.to.of(resource) >= to));
@@ -273,25 +276,35 @@ impl<'p, 'a> GrantDecision<'p, 'a> {
         candidates
     }
 
-    /// Returns the pool that gets the next grant.
+    /// Returns the pool that gets the next grant. While the first has to wait for other grants, the rest
+    /// are backfilled: without a limit, their grants could overlap for ever.
     fn next_grant(&self) -> Option<(&'p PoolName, CreditGrant)> {
-        let candidate = self.candidates().into_iter().find(|candidate| self.fits(candidate, true))?;
-        Some((candidate.pool, self.grant(candidate.to, candidate.lasts_ms)))
+        let PlanContext { state, now } = self.pass.context;
+        let mut candidates = self.candidates().into_iter();
+        let first = candidates.next()?;
+        if self.fits(&first, |_| true) {
+            return Some((first.pool, self.grant(first.to, first.lasts_ms)));
+        }
+        let ends: Vec<UnixMs> = state.pools.credit_grants().values().map(|grant| grant.until).sorted().collect();
+        let has_room_at = ends.get(ends.partition_point(|end| !self.fits(&first, |grant| grant.until > *end)))?;
+        let left_ms = has_room_at.0.saturating_sub(now.0);
+        let next = candidates.find(|next| next.turn_ms <= left_ms && self.fits(next, |_| true))?;
+        Some((next.pool, self.grant(next.to, next.lasts_ms.min(left_ms))))
     }
 
     /// Returns whether an expired grant ends for a pool that has missed more, and for whose gang
     /// there is no room beside the grants that go on.
     fn makes_way(&self, pool: &PoolName, in_use: &Amounts) -> bool {
-        let next = self.candidates().into_iter().next().filter(|next| !self.fits(next, true));
+        let next = self.candidates().into_iter().next().filter(|next| !self.fits(next, |_| true));
         next.is_some_and(|next| next.pool != pool && next.missed_ms > self.missed_ms(pool, in_use))
     }
 
     /// Returns whether a pool would be entitled to what a grant promises, beside the other grants
-    /// if these go on. Reservations, limits or those grants may be in its way.
-    fn fits(&self, candidate: &GrantCandidate<'_>, others_go_on: bool) -> bool {
+    /// that go on. Reservations, limits or those grants may be in its way.
+    fn fits(&self, candidate: &GrantCandidate<'_>, goes_on: impl Fn(&CreditGrant) -> bool) -> bool {
         let SchedulingPass { context, ledger, demands, .. } = self.pass;
         let pools = &context.state.pools;
-        let others = pools.credit_grants().iter().filter(|(other, _)| others_go_on && *other != candidate.pool);
+        let others = pools.credit_grants().iter().filter(|(other, grant)| goes_on(grant) && *other != candidate.pool);
         let grants: Vec<_> =
             others.map(|(pool, grant)| (pool, &grant.to)).chain([(candidate.pool, &candidate.to)]).collect();
         let entitled = with_grants(context.state, &ledger.fleet, demands, self.divided, grants.iter().copied());

@@ -68,7 +68,8 @@ fn every_cure(waiting: &Waiting, now: UnixMs) -> Vec<String> {
 
 /// Explains when smaller workloads move to other nodes for this one.
 pub(super) fn consolidation(memory: &PlannerMemory, workload: &Workload, now: UnixMs) -> Option<String> {
-    let from = memory.consolidation_from(workload.uid).filter(|from| *from > now)?;
+    let has_claim = || memory.claimed().any(|(uid, _)| uid == workload.uid);
+    let from = memory.consolidation_from(workload.uid).filter(|from| *from > now && !has_claim())?;
     Some(format!(
         "smaller workloads move to other nodes for it, in {}: by then that costs less than its wait",
         left(from, now)

@@ -67,13 +67,14 @@ impl<'a> SchedulingPass<'a> {
         let Some(moves) = self.cheapest_moves(request) else { return };
         let Some(from) = self.pays_off_from(request, &moves) else { return };
         if from > now {
-            let from = from.max(now.plus(SEARCH_INTERVAL_MS));
+            // Nothing moves before the next search after that time.
+            let from = now.plus((from.0 - now.0).div_ceil(SEARCH_INTERVAL_MS).saturating_mul(SEARCH_INTERVAL_MS));
             let in_earlier_window = self.next.consolidation_from(uid).unwrap_or(from);
             self.next.consolidation_from.insert(uid, from.min(in_earlier_window));
             return;
         }
         self.next.consolidation_from.remove(&uid);
-        let Moves { set, destinations } = moves;
+        let Moves { set, destinations, .. } = moves;
         self.claim(request, &set, destinations.len());
         let Some(of_gang) = self.claims.of(uid).map(|claim| claim.stored.clone()) else { return };
         for Destination { workload, cluster, placement } in destinations {
@@ -112,7 +113,7 @@ impl<'a> SchedulingPass<'a> {
             return Some(from);
         }
         // Borrowers get their delay, and then the search for victims that need no moves has its turn in all clusters.
-        let pool = self.pools.binary_search_by_key(&&request.class.pool, |pool| pool.name).ok()?;
+        let pool = self.pool_index(request.entry)?;
         Some(from.max(self.reclaims_from(pool, request.entry).plus(SEARCH_INTERVAL_MS)))
     }
 }

@@ -19,7 +19,7 @@ pub(super) struct ComingPreemption<'a> {
 }
 
 impl<'a> SchedulingPass<'a> {
-    fn pool_index(&self, gang: &QueueEntry) -> Option<usize> {
+    pub(super) fn pool_index(&self, gang: &QueueEntry) -> Option<usize> {
         self.pools.binary_search_by(|pool| pool.name.cmp(&gang.class.pool)).ok()
     }
 

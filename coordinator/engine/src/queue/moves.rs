@@ -47,6 +47,8 @@ pub(super) struct Moves<'a> {
     /// The victims are the borrowers, and then the moved workloads.
     pub(super) set: VictimSet<'a>,
     pub(super) destinations: Vec<Destination<'a>>,
+    /// The last borrowers, which end only for the gang's quota.
+    for_quota: Vec<Pick<'a>>,
 }
 
 impl<'a> Moves<'a> {
@@ -120,8 +122,13 @@ impl<'a> SchedulingPass<'a> {
             let found =
                 self.avoiding(request, |pass| pass.cheapest_victims(request, &[cluster], scope, &request.access, true));
             let Some(set) = found.ok().filter(|set| !set.victims.is_empty()) else { break };
-            match self.try_moves(request, set, reclaims) {
-                Ok(found) => moves = Some(found),
+            match self.try_moves(request, set.clone(), reclaims, &[]) {
+                Ok(found) if found.for_quota.is_empty() => moves = Some(found),
+                // Those that end for the quota may leave room for moved workloads, which then need fewer victims.
+                Ok(found) => {
+                    let again = self.try_moves(request, set, reclaims, &found.for_quota);
+                    moves = std::iter::once(found).chain(again).min_by_key(|moves| moves.borrowers().len());
+                }
                 Err(Some(pick)) => {
                     self.review.surveys.get_mut(&cluster)?.candidates.skip(&pick);
                     immovable.push(pick);
@@ -134,12 +141,14 @@ impl<'a> SchedulingPass<'a> {
         moves
     }
 
-    /// Finds destinations for the victims on a gang's nodes. The error has the one for which there is none, if any.
+    /// Finds destinations for the victims on a gang's nodes, once the borrowers `ending` are gone too. The error has the
+    /// victim for which there is none, if any.
     fn try_moves(
         &mut self,
         request: &PlacementRequest<'a>,
         mut set: VictimSet<'a>,
         reclaims: bool,
+        ending: &[Pick<'a>],
     ) -> Result<Moves<'a>, Option<Box<Pick<'a>>>> {
         let cluster = set.cluster;
         let target = self.placer.targets.at(cluster);
@@ -164,18 +173,24 @@ impl<'a> SchedulingPass<'a> {
                 moved.push(pick);
             }
         }
+        self.add_borrowers(&mut search, ending.to_vec());
         moved.sort_by_key(|pick| {
             Reverse(pick.members.iter().map(|group| (group.each.gpu_milli, group.each.cpu_milli)).max())
         });
         let destinations: Vec<_> = moved.iter().map_while(|pick| self.destination(&mut search, pick)).collect();
-        let is_complete = destinations.len() == moved.len() && (!reclaims || self.reclaim_quota(&mut search, &set));
+        let for_room = search.borrowers.len();
+        let is_complete = destinations.len() == moved.len()
+            && (!reclaims
+                || self.reclaim_quota(&mut search, &set)
+                || (self.survey_fleet() && self.reclaim_quota(&mut search, &set)));
         search.borrowers.iter().for_each(|pick| self.ledger.spare(&pick.workload.pool, &pick.held));
         self.review.surveys.extend(search.surveys);
         if !is_complete {
             return Err(moved.into_iter().nth(destinations.len()).map(Box::new));
         }
+        let for_quota = search.borrowers[for_room..].to_vec();
         set.victims = search.borrowers.into_iter().chain(moved).collect();
-        Ok(Moves { set, destinations })
+        Ok(Moves { set, destinations, for_quota })
     }
 
     /// Adds borrowers until a gang has quota on its nodes. Free GPUs don't give it any under a limit or beside a STATIC

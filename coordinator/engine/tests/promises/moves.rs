@@ -72,6 +72,61 @@ fn moves_reclaim_quota_beside_gpus_that_must_stay_free() {
 }
 
 #[test]
+fn moved_job_takes_the_place_of_a_victim_for_quota() {
+    let mut world = World::new(&["3xH100"], DELAY_MS, Lags::default());
+    for (pool, settings) in [("a", "gpu=8"), ("b", "gpu=11"), ("c", ""), ("other", "gpu=4/-/1/static")] {
+        world.pool(pool, settings);
+    }
+    world.start_on(0, "entitled0", "pool=b w=1x5xH100");
+    world.start_on(0, "tiny", "pool=c w=1x1xH100");
+    for node in 1..3 {
+        world.start_on(node, &format!("entitled{node}"), "pool=b w=1x3xH100 saves=1000");
+        world.start_on(node, &format!("borrower{node}"), "pool=c w=1x4xH100");
+    }
+    world.submit("gang", "pool=a w=1x8");
+    world.run(40_000);
+    world.assert_running("gang", 1);
+    world.assert_running("entitled", 3);
+    assert_eq!(world.victims, 2 + 1, "{}", world.story());
+}
+
+#[test]
+fn moves_reclaim_quota_in_another_window() {
+    let mut world = World::new(&["2xH100", "3001xcpu 1xL4"], DELAY_MS, Lags::default());
+    world.pool("team", "gpu=10/10/1");
+    for (pool, settings) in [("a", "gpu=8"), ("b", "gpu=2"), ("c", "")] {
+        world.pool(pool, &format!("{settings} parent=team"));
+    }
+    (0..2).for_each(|node| world.start_on(node, &format!("small{node}"), "pool=b w=1x1xH100 saves=1000"));
+    world.submit("borrower", "pool=c w=1x8xL4");
+    world.run(1_000);
+    world.assert_running("borrower", 1);
+    world.submit("gang", "pool=a w=1x8xH100");
+    world.run(30_000);
+    world.assert_running("gang", 1);
+    world.assert_running("small", 2);
+}
+
+#[test]
+fn why_announces_no_move_for_a_gang_with_a_claim() {
+    let mut world = World::new(&["2xH100"], 15_000, Lags::default());
+    world.pool("a", "gpu=8");
+    world.pool("b", "gpu=1");
+    world.pool("c", "");
+    world.start_on(0, "small", "pool=b w=1x1xH100");
+    world.start_on(1, "borrower", "pool=c w=1x7xH100 grace=60000");
+    world.submit("rival", "pool=b w=2x8");
+    world.run(200_000);
+    world.submit("gang", "pool=a w=1x8");
+    let announces_move =
+        |world: &World| world.why("gang").cures.iter().any(|cure| cure.contains("move to other nodes"));
+    world.run(14_000);
+    assert!(announces_move(&world));
+    world.run_until_preemption();
+    assert!(!announces_move(&world));
+}
+
+#[test]
 fn grace_period_of_borrowers_counts_as_loss_of_moved_jobs() {
     let mut world = pinned_by_entitled_jobs(2, Lags::default(), "", "grace=400000");
     world.submit("gang", "pool=a w=1x8");

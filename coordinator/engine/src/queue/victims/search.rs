@@ -47,6 +47,7 @@ pub(in crate::queue) struct Query<'q, 'a> {
 }
 
 /// Victims that let a gang start, and the nodes on which it does.
+#[derive(Clone)]
 pub(in crate::queue) struct VictimSet<'a> {
     pub(in crate::queue) cluster: usize,
     pub(in crate::queue) victims: Vec<Pick<'a>>,
@@ -146,6 +147,12 @@ impl<'a> Query<'_, 'a> {
                 selection: Selection::new(self.rights),
             };
             let has_quota = search.free_quota(held, surveys);
+            for index in (0..search.selection.picks.len()).rev().filter(|_| has_quota) {
+                search.spare(index, true);
+                if search.lacking(held).is_some() {
+                    search.spare(index, false);
+                }
+            }
             *work += search.trial.work;
             search.selection.into_victims().filter(|_| has_quota)
         };

@@ -17,6 +17,7 @@ use crate::state::Workload;
 use crate::state::usage::holds;
 
 /// A selected victim.
+#[derive(Clone)]
 pub(in crate::queue) struct Pick<'a> {
     pub(in crate::queue) workload: &'a Workload,
     /// The indices of its cluster and of its candidate there.

@@ -127,7 +127,7 @@ fn next_grant(world: &mut OneCluster) -> Option<(u64, u64)> {
 }
 
 #[test]
-fn grant_begins_after_half_an_hour_of_credit_and_lasts_a_turn() {
+fn partly_paid_grant_lasts_a_whole_turn() {
     for (lasts_ms, turn) in [(None, 60), (Some(9 * HOUR), 120)] {
         let mut world = two_pools();
         submit(&mut world, "other", "ads", 3, None);

@@ -164,8 +164,9 @@ struct GrantCandidate<'p> {
     missed_ms: u128,
     /// The entitlement that it would need.
     to: Amounts,
-    /// The shortest and the full length of the grant, in ms.
+    /// The minimum length of the grant, in ms.
     turn_ms: u64,
+    /// Its length unless another pool waits for room, in ms.
     lasts_ms: u64,
 }
 

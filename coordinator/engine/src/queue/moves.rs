@@ -124,7 +124,7 @@ impl<'a> SchedulingPass<'a> {
             let Some(set) = found.ok().filter(|set| !set.victims.is_empty()) else { break };
             match self.try_moves(request, set.clone(), reclaims, &[]) {
                 Ok(found) if found.for_quota.is_empty() => moves = Some(found),
-                // Those that end for the quota may leave room for moved workloads, which then need fewer victims.
+                // Try again with the victims for quota preempted first: moved workloads may fit on their nodes.
                 Ok(found) => {
                     let again = self.try_moves(request, set, reclaims, &found.for_quota);
                     moves = std::iter::once(found).chain(again).min_by_key(|moves| moves.borrowers().len());

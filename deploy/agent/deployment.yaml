@@ -50,7 +50,7 @@ spec:
               app.kubernetes.io/component: agent
       containers:
         - name: agent
-          image: "localhost/tidewater:0.3.0"
+          image: "localhost/tidewater:0.4.0"
           imagePullPolicy: IfNotPresent
           args:
             - agent
@@ -62,7 +62,7 @@ spec:
             - --listen-nodes=[::]:7700
             - --listen-guards=[::]:7710
             - --guard-address=agent.tidewater.svc:7710
-            - --guard-image=localhost/tidewater:0.3.0
+            - --guard-image=localhost/tidewater:0.4.0
             - --node-account=tidewater-nodes/node
             - --coordinator=1=$(COORDINATOR_1)
             - --coordinator=2=$(COORDINATOR_2)

@@ -55,7 +55,7 @@ spec:
               app.kubernetes.io/component: coordinator
       containers:
         - name: coordinator
-          image: "localhost/tidewater:0.3.0"
+          image: "localhost/tidewater:0.4.0"
           imagePullPolicy: IfNotPresent
           args:
             - coordinator

@@ -44,7 +44,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: node
-          image: "localhost/tidewater:0.3.0"
+          image: "localhost/tidewater:0.4.0"
           imagePullPolicy: IfNotPresent
           args:
             - node

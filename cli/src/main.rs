@@ -37,6 +37,7 @@ mod guard;
 mod install;
 mod kubectl;
 mod local_http;
+mod log_filter;
 mod manifest;
 mod models;
 mod render;
@@ -50,6 +51,7 @@ mod tool;
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
@@ -91,7 +93,9 @@ fn set_up_logging(command: &Command) {
         Command::Agent(_) => format!("{DEFAULT_LOG_FILTER},{CONNECTIONS}"),
         _ => DEFAULT_LOG_FILTER.to_owned(),
     };
-    let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| default.into());
+    let chosen = std::env::var(EnvFilter::DEFAULT_ENV).ok();
+    let chosen = chosen.and_then(|filter| EnvFilter::try_new(log_filter::with_targets(&filter)).ok());
+    let filter = chosen.unwrap_or_else(|| log_filter::with_targets(&default).into());
     let colour = std::io::IsTerminal::is_terminal(&std::io::stderr());
     // The default has the same format, and takes a sixth of the time of a line.
     let time: fn(&mut Writer<'_>) -> std::fmt::Result =

@@ -1,4 +1,4 @@
-//! Which proxy the client chooses. `tests/tests/processes/proxies.rs` sends requests through a real one.
+//! Which proxy the client chooses. `tests/end-to-end/tests/processes/proxies.rs` sends requests through a real one.
 #![allow(clippy::unwrap_used)]
 
 use tidewater_client::proxy::{Proxies, ProxyError};

@@ -1,5 +1,3 @@
-//! Code that system tests share: the simulation, a browser, and the path of the fake NVIDIA library.
+//! The simulation of a federation with faults.
 
-pub mod chromium;
-pub mod fake_nvml;
 pub mod simulation;

@@ -16,7 +16,6 @@
 pub mod changes;
 mod device;
 mod gpm;
-pub mod health;
 mod known;
 pub mod kubelet;
 mod nvml;
@@ -24,6 +23,8 @@ mod publish;
 mod sampler;
 mod session;
 mod watch;
+
+pub use agent_cluster::gpu_health as health;
 
 pub use nvml::OpenError;
 pub use sampler::{NodeSampler, StartError, run_once};

@@ -2,6 +2,9 @@
 //! ones are told.
 #![allow(clippy::unwrap_used)]
 
+#[path = "../../kubernetes/src/kube/tests/node_tokens.rs"]
+mod node_tokens;
+
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -23,6 +26,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use self::node_tokens::{claimed, genuine, token, tokens};
 use super::certificates::Certificates;
 use super::core::CoreEvent;
 use super::node::{LinkStatus, NodeLink, PodCredentials};
@@ -30,7 +34,6 @@ use super::nodes::{NodeAdmission, NodeHandle, accept, listen, refuse_all};
 use super::tokens::TokenIssuers;
 use crate::cluster::{Input, NodeInput, NodeSession};
 use crate::kube::review::Reviewer;
-use crate::kube::review::tests::{claimed, genuine, token, tokens};
 use crate::node::{NodeConfig, NodeSampler};
 
 const SOON: Duration = Duration::from_secs(10);

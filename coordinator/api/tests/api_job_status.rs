@@ -1,5 +1,5 @@
 //! What Kubernetes clients read about Jobs, their pods, and retried RayJobs and SparkApplications. `parity::` in
-//! `tests/processes` compares the final status of Jobs with that of the real Job controller.
+//! `tests/end-to-end` compares the final status of Jobs with that of the real Job controller.
 
 use api::Settings;
 use engine::commands::Command;

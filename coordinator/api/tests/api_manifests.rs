@@ -34,9 +34,7 @@ fn latest() -> Core {
 }
 
 fn at_level(level: Level) -> Core {
-    let mut state = State::default();
-    state.level = level;
-    Core::start_with(state)
+    Core::start_with(State { level, ..State::default() })
 }
 
 pub fn warnings(answer: &Answer) -> String {

@@ -7,37 +7,21 @@
 //! There are two entry points. Every replica calls [`State::apply`] for each committed command.
 //! Only the leader calls [`plan::plan`], which reads the state and the capacity, and proposes
 //! commands. `apply` checks these again.
+//!
+//! The code is in `engine-state` and `engine-planner`, so that a change of the planner doesn't
+//! rebuild the state. This crate re-exports both, and has the tests that need both.
 
-pub mod access;
-pub mod accounting;
-mod activity;
-pub mod ahead;
-pub mod autoscaling;
-pub mod capacity;
-pub mod closed_nodes;
-pub mod commands;
-pub mod data;
-pub mod definitions;
-pub mod effects;
-pub mod facts;
-pub mod level;
-pub mod overcommit;
-mod placement;
-pub mod plan;
+pub use engine_planner::{
+    ModelOrder, Placer, ahead, autoscaling, capacity, closed_nodes, overcommit, plan, quarantine,
+};
+pub use engine_state::{
+    Applied, Command, Effect, Level, Phase, State, access, accounting, commands, data, definitions, effects, facts,
+    level, lifecycle, quota, reasons, retention, state, token_keys,
+};
+
+/// Bugs that the simulation and the random histories have to find. Only test builds have them.
 #[cfg(feature = "planted")]
-pub mod planted;
-pub mod quarantine;
-mod queue;
-pub mod quota;
-pub mod retention;
-pub mod state;
-pub mod token_keys;
-
-pub use commands::{Applied, Command};
-pub use effects::Effect;
-pub use level::Level;
-pub use lifecycle::Phase;
-pub use placement::clusters::ModelOrder;
-pub use placement::placer::Placer;
-pub use protocol::lifecycle;
-pub use state::{State, reasons};
+pub mod planted {
+    pub use engine_planner::planted::BUGS_ON_FULL_FLEETS;
+    pub use engine_state::planted::{BUGS, BUGS_WITH_AGENTS, BUGS_WITH_TASKS, select};
+}

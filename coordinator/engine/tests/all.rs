@@ -3,6 +3,8 @@
 
 #![allow(clippy::unwrap_used)]
 
+extern crate protocol_types as protocol;
+
 mod activity;
 mod autoscaling;
 mod bounded_waiting;

@@ -1,4 +1,4 @@
-// Command client-go uses Tidewater as controllers in Go do. tests/tests/processes/clients.rs runs it.
+// Command client-go uses Tidewater as controllers in Go do. tests/end-to-end/tests/processes/clients.rs runs it.
 package main
 
 import (

@@ -1,7 +1,7 @@
 // Command cron evaluates schedules with the library of Kubernetes' CronJob controller and the Spark operator.
 //
 // Each line of the file that it is given has a Unix time, a space and a schedule. For each, it prints the next
-// tick, "never" or "invalid". tests/tests/processes/schedules/timetables.rs runs it.
+// tick, "never" or "invalid". tests/end-to-end/tests/processes/schedules/timetables.rs runs it.
 package main
 
 import (

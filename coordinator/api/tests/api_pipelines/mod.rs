@@ -1,4 +1,4 @@
-//! What the clients of pipelines rely on. `pipelines::` in `tests/processes` runs the clients themselves.
+//! What the clients of pipelines rely on. `pipelines::` in `tests/end-to-end` runs the clients themselves.
 
 mod objects;
 mod pods;

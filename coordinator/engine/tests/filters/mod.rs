@@ -1,4 +1,4 @@
-//! Placement with the filters of kube-scheduler. `tests/tests/processes/landing` compares them with the real one.
+//! Placement with the filters of kube-scheduler. `tests/end-to-end/tests/processes/landing` compares them with the real one.
 
 mod busy;
 mod domains;

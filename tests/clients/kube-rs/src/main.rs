@@ -1,5 +1,5 @@
 //! Prints the caches of kube-rs' watchers whenever they change. They have the objects with the label `team`.
-//! `tests/tests/processes/clients.rs` runs it.
+//! `tests/end-to-end/tests/processes/clients.rs` runs it.
 
 use futures_util::{StreamExt, stream};
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind};

@@ -1,0 +1,425 @@
+//! The Kubernetes runtime, which runs attempts as objects of a cluster.
+//!
+//! The API server holds all state but logs of ended attempts: a record of each attempt (`records`)
+//! and the attempt's objects, found by their labels. Each attempt has a task that carries out its
+//! lifecycle (`attempt`). Dropping the runtime ends these tasks and changes nothing in the cluster;
+//! the next runtime takes everything over (`recovery`).
+//!
+//! Modules only use those further down in this list:
+//!
+//! | modules | contents |
+//! |---|---|
+//! | `recovery`, `unattended` | attempts that a new runtime takes over, and orphaned objects; attempts of clusters without an agent |
+//! | `attempt`, `page` | an attempt's lifecycle; connections to its dashboard |
+//! | `scaling` | requests to the cluster's autoscaler |
+//! | `job_logs` | the logs of Jobs whose pods come and go |
+//! | `shared` | the state that attempts share |
+//! | `assignment`, `refusal` | the nodes of gated pods; members that their nodes don't accept |
+//! | `run_policy` | the retries and progress of Jobs |
+//! | `defined` | the outcome, waits and pods of objects whose kind is described by a definition |
+//! | `verdict`, `waits` | the cause of an attempt's failure; what it waits for |
+//! | `ownership`, `progress`, `manifests` | the pods of an attempt; its progress by its objects; the layout of these objects |
+//! | `found`, `shared_services` | the objects that a new runtime finds; Services that several attempts use |
+//! | `records` | records of attempts, and where they are stored |
+//! | `launch_cache`, `pod_creation_errors`, `pod_events`, `logs`, `log_files`, `guards`, `newcomers`, `frameworks`, `served_kinds` | services for attempts |
+//! | `nodes`, `watching`, `jobs`, `seen`, `incidents`, `api_client`, `protobuf`, `response_cache` | watches and requests |
+//! | `departed`, `pod_wait`, `failure`, `gang`, `pods`, `kinds`, `labels`, `settings` | types and functions without state |
+
+mod api_client;
+mod assignment;
+mod attempt;
+mod code_server;
+mod defined;
+mod departed;
+mod failure;
+mod found;
+mod frameworks;
+mod gang;
+mod guards;
+mod incidents;
+mod job_logs;
+mod jobs;
+mod kinds;
+pub(crate) mod labels;
+mod launch_cache;
+mod log_files;
+mod logs;
+mod manifests;
+mod nodes;
+mod observed;
+mod ownership;
+mod page;
+mod pod_creation_errors;
+mod pod_events;
+mod pod_wait;
+mod pods;
+mod progress;
+mod protobuf;
+mod records;
+mod recovery;
+mod refusal;
+mod response_cache;
+mod run_policy;
+mod scaling;
+mod served_kinds;
+mod settings;
+mod shared;
+mod shared_services;
+#[cfg(test)]
+mod tests;
+mod unattended;
+mod unauthenticated;
+mod verdict;
+mod waits;
+mod watching;
+mod worker_pods;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use kube::Client;
+use protocol::autoscaling::{FailedOrder, ScaleOrder};
+use protocol::control::{AttemptState, LaunchOrder};
+use protocol::ids::{AttemptId, CommandNumber, MonotonicMs, NodeName};
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, watch};
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::TaskTracker;
+
+pub use logs::{KubernetesLog, LogError};
+pub use records::encoding::describe;
+pub use settings::{GuardSettings, KubernetesSettings, Pin, PullPolicy};
+
+use agent_cluster::{Assignment, KnownAttempt, MemberAssignment};
+use agent_runtime::code::CodeCache;
+use agent_runtime::members;
+use agent_runtime::page::{Page, PageError, gone};
+use agent_runtime::tokens::TokenSource;
+use agent_runtime::{Devices, FrameworkCheck, Runtime, RuntimeError, RuntimeEvent};
+use api_client::ApiClient;
+use attempt::Origin;
+use job_logs::JobWorkers;
+use launch_cache::LaunchCache;
+use log_files::LogFiles;
+use logs::{LogSource, ReadMode};
+use nodes::ObservedNodes;
+use pod_creation_errors::PodCreationErrors;
+use records::Launch;
+use records::size::AttemptSize;
+use records::store::RecordStore;
+use recovery::spawn_task;
+use shared::{AttemptHandle, Shared};
+use shared_services::SharedServices;
+
+/// Runs attempts as objects of a cluster. All clones share one runtime.
+#[derive(Clone)]
+pub struct KubernetesRuntime {
+    shared: Arc<Shared>,
+    /// Ends all tasks with the last clone.
+    _guard: Arc<DropGuard>,
+}
+
+impl KubernetesRuntime {
+    /// Creates a runtime with the rights of this client, and starts to watch the cluster. Call
+    /// `recover` before anything else.
+    pub fn new(client: Client, settings: KubernetesSettings, events: mpsc::Sender<RuntimeEvent>) -> Self {
+        let api = ApiClient::new(client, settings.request_timeout);
+        let end = CancellationToken::new();
+        let shared = Arc::new(Shared {
+            records: RecordStore::new(api.clone(), &settings.own_namespace, settings.cluster.clone()),
+            services: SharedServices::new(api.clone(), &settings),
+            log_files: LogFiles::new(settings.log_folder.clone(), settings.log_retention),
+            launch_cache: LaunchCache::new(),
+            pod_creation_errors: PodCreationErrors::new(settings.look_every / 2),
+            seen: Arc::default(),
+            nodes: ObservedNodes::new(),
+            guard_leases: Arc::default(),
+            events,
+            attempts: Mutex::default(),
+            launching: watch::Sender::new(0),
+            tokens: OnceLock::new(),
+            code: OnceLock::new(),
+            served_kinds: Mutex::default(),
+            watched_kinds: watch::Sender::default(),
+            scaling: Default::default(),
+            end: end.clone(),
+            settings,
+            api,
+        });
+        let labels = labels::cluster_selector(&shared.settings.cluster);
+        let watches = watching::all(shared.api.clone(), labels, shared.seen.clone(), shared.watched_kinds.subscribe());
+        tokio::spawn(end.clone().run_until_cancelled_owned(watches));
+        tokio::spawn({
+            let shared = shared.clone();
+            async move { shared.end.run_until_cancelled(shared.nodes.follow(&shared.api, &shared.seen)).await }
+        });
+        if let Some(autoscaling) = shared.settings.autoscaling.clone() {
+            let shared = shared.clone();
+            tokio::spawn(
+                async move { shared.end.run_until_cancelled(Box::pin(scaling::run(&shared, &autoscaling))).await },
+            );
+        }
+        Self { shared, _guard: Arc::new(end.drop_guard()) }
+    }
+
+    /// Sets the source of attempts' tokens. Call it once, before the first launch.
+    pub fn set_token_source(&self, source: TokenSource) {
+        let _ = self.shared.tokens.set(source);
+    }
+
+    /// Sets the cache of uploaded code. Call it once, before the first launch.
+    pub fn set_code_cache(&self, cache: CodeCache) {
+        let _ = self.shared.code.set(cache);
+    }
+
+    /// Reads an attempt's log: that of its program, or that of one worker. Workers are numbered
+    /// from 0 through all groups without Ray's head and Spark's driver. With `follow` the log goes
+    /// on until the pods have ended. Once they are gone, only the copies in `log_files` are left.
+    pub async fn logs(&self, attempt: AttemptId, worker: Option<u32>, follow: bool) -> Result<KubernetesLog, LogError> {
+        let Some(number) = worker else { return self.logs_of_pods(attempt, None, follow).await };
+        let files = &self.shared.log_files;
+        if let Some(copy) = files.open_worker(attempt, number).await {
+            return Ok(copy);
+        }
+        match self.logs_of_pods(attempt, worker, follow).await {
+            Err(missing @ (LogError::Unknown | LogError::NoWorker(_))) => {
+                files.open_unfinished_worker(attempt, number).await.ok_or(missing)
+            }
+            opened => opened,
+        }
+    }
+
+    async fn logs_of_pods(
+        &self,
+        attempt: AttemptId,
+        worker: Option<u32>,
+        follow: bool,
+    ) -> Result<KubernetesLog, LogError> {
+        let Shared { api, seen, records, log_files, .. } = &*self.shared;
+        let mode = if follow { ReadMode::Follow } else { ReadMode::Now };
+        let objects = seen.objects(attempt);
+        let namespace = objects.pods.values().find_map(|pod| pod.metadata.namespace.as_deref());
+        let record = records.get(attempt);
+        let job = record.as_ref().and_then(|record| JobWorkers::of(record.order.as_ref()?));
+        if let Some(order) =
+            record.as_ref().and_then(|record| record.order.as_ref()).filter(|order| order.spec.defined_kind().is_some())
+        {
+            let source = LogSource::Members { placement: &order.placement, worker };
+            return match KubernetesLog::open(api, namespace, attempt, source, mode).await {
+                Err(LogError::Unknown) if worker.is_none() => log_files.open(attempt).await,
+                opened => opened,
+            };
+        }
+        if let Some(number) = worker {
+            if let Some(job) = job {
+                return job.open_log(&self.shared, worker, mode).await;
+            }
+            let order = record.and_then(|record| record.current_order());
+            let order = order.ok_or(LogError::NoWorker(number))?;
+            let (group, index) = members::worker(&order, number).ok_or(LogError::NoWorker(number))?;
+            let source = LogSource::Worker { group, index, number };
+            return KubernetesLog::open(api, namespace, attempt, source, mode).await;
+        }
+        if log_files.is_complete(attempt).await {
+            return log_files.open(attempt).await;
+        }
+        let opened = match job {
+            Some(job) => job.open_log(&self.shared, None, mode).await,
+            None => KubernetesLog::open(api, namespace, attempt, LogSource::Program, mode).await,
+        };
+        match opened {
+            Err(LogError::Unknown) => log_files.open(attempt).await,
+            opened => opened,
+        }
+    }
+
+    /// Returns the kinds that the cluster serves and that this agent may create, as `ClusterInfo::kinds` has them.
+    /// They are read during recovery, and by [`Self::refresh_kinds`].
+    pub fn kinds(&self) -> BTreeSet<String> {
+        let served = self.shared.served_kinds.lock().expect("no holder of this lock panics");
+        // Pods are deleted by selector, with a right of another name.
+        let names = served.iter().map(|names| format!("{}/{}", names.api_version, names.plural));
+        names.chain(["v1/pods".to_owned()]).collect()
+    }
+
+    /// Reads [`Self::kinds`] again.
+    pub async fn refresh_kinds(&self) {
+        self.shared.refresh_served_kinds().await;
+    }
+
+    /// Returns the time between two calls of [`Self::refresh_kinds`].
+    pub fn kinds_interval(&self) -> Duration {
+        self.shared.settings.look_every * 4
+    }
+
+    /// Responds to the guards of attempts until cancelled. Only the leading agent may call it.
+    pub async fn answer_guards(&self, listener: TcpListener, tasks: TaskTracker, stop: CancellationToken) {
+        guards::serve(listener, self.shared.guard_leases.clone(), tasks, stop).await;
+    }
+
+    /// Takes in the real nodes of an attempt's members. Their planned room may belong to other attempts now.
+    pub fn relocate(&self, attempt: AttemptId, assignment: Assignment) {
+        if let Some(handle) = self.shared.lock_attempts().get(&attempt) {
+            handle.relocated.send_replace(Some(assignment));
+        }
+    }
+
+    /// Sets the nodes that operators have cordoned in Tidewater. Only members that were placed there may use them.
+    pub fn set_cordoned(&self, nodes: Vec<NodeName>) {
+        self.shared.nodes.set_cordoned(nodes);
+    }
+
+    /// Sets the nodes that the cluster's autoscaler is to provide.
+    pub fn set_node_orders(&self, orders: Vec<ScaleOrder>) {
+        self.shared.scaling.set_orders(orders);
+    }
+
+    /// Returns those of these orders whose nodes will not come.
+    pub fn failed_node_orders(&self) -> Vec<FailedOrder> {
+        self.shared.scaling.failures()
+    }
+
+    /// Returns whether attempts can end themselves here when the cluster is cut off.
+    pub fn fences(&self) -> bool {
+        self.shared.settings.guards.is_some()
+    }
+
+    /// Connects to the page that a live attempt serves.
+    pub async fn page(&self, attempt: AttemptId) -> Result<Page, PageError> {
+        page::open(&self.shared, attempt).await
+    }
+
+    /// Connects to a port or a stream of a live attempt's pod.
+    pub async fn enter(&self, attempt: AttemptId, target: protocol::tunnel::Target) -> Result<Page, PageError> {
+        page::enter::open(&self.shared, attempt, target).await
+    }
+
+    /// Waits until an attempt is gone. Returns at once if the runtime does not know it.
+    pub fn ended(&self, attempt: AttemptId) -> impl Future<Output = ()> + Send + use<> {
+        gone(self.shared.lock_attempts().get(&attempt).map(|handle| handle.state.subscribe()))
+    }
+
+    /// Waits until no launch is in progress, but no longer than `within`. The next agent ends
+    /// attempts whose launch was interrupted. Call it once no more orders come.
+    pub async fn settle(&self, within: Duration) {
+        let mut launching = self.shared.launching.subscribe();
+        let _ = tokio::time::timeout(within, launching.wait_for(|count| *count == 0)).await;
+    }
+
+    /// Ends all attempts whose records this version can read, and waits until they are gone, or until
+    /// only their nodes can tell.
+    pub async fn shutdown(&self, grace_ms: u64) -> Result<(), RuntimeError> {
+        let mut attempts: Vec<AttemptHandle> = self.shared.lock_attempts().values().cloned().collect();
+        attempts.retain(|handle| !handle.is_left_alone);
+        for handle in &attempts {
+            handle.stop.send_replace(Some(grace_ms));
+        }
+        for handle in attempts {
+            let mut state = handle.state.subscribe();
+            let _ = state.wait_for(|state| state.is_final() || state.unconfirmed().is_some()).await;
+        }
+        Ok(())
+    }
+
+    /// Does the same as [`Runtime::recover`], and returns how each attempt was launched: the
+    /// records are the agent's journal. `leading_term` is the number of the agent's leadership term
+    /// among the agents of its cluster.
+    pub async fn recover_known(&self, leading_term: u32) -> Result<Vec<(KnownAttempt, AttemptState)>, RuntimeError> {
+        recovery::recover(&self.shared, leading_term).await
+    }
+}
+
+impl Runtime for KubernetesRuntime {
+    /// Returns at once. The attempt's record is created before anything else, however long that
+    /// takes. [`AttemptState::Accepted`] is reported once it exists.
+    async fn start(&self, number: CommandNumber, order: &LaunchOrder, devices: &Devices) -> Result<(), RuntimeError> {
+        let attempt = order.attempt;
+        let (handle, is_new) = self.shared.reserve(attempt, || AttemptHandle::new(AttemptState::Accepted));
+        if is_new {
+            if self.shared.settings.autoscaling.is_some() {
+                self.shared.scaling.note_launch(order);
+            }
+            let launch = Launch { number, order: order.clone(), devices: devices.clone() };
+            spawn_task(&self.shared, attempt, handle, Origin::Ordered(Box::new(launch)));
+        } else {
+            let state = handle.state.borrow().clone();
+            self.shared.report(attempt, &handle, state).await;
+        }
+        Ok(())
+    }
+
+    /// Returns at once. That the size is recorded is reported before anything changes.
+    async fn resize(
+        &self,
+        number: CommandNumber,
+        order: &LaunchOrder,
+        members: &[MemberAssignment],
+        leaving: &[MemberAssignment],
+        grace_ms: u64,
+    ) -> Result<(), RuntimeError> {
+        let Some(handle) = self.shared.lock_attempts().get(&order.attempt).cloned() else { return Ok(()) };
+        let (members, leaving, missing, next) = (members.to_vec(), leaving.to_vec(), vec![], BTreeMap::new());
+        let size = AttemptSize { number, grace_ms, members, leaving, missing, next };
+        if order.spec.is_serving() {
+            handle.revised.send_replace(Some(Arc::new(order.clone())));
+        }
+        handle.size.send_replace(Some(Arc::new(size)));
+        Ok(())
+    }
+
+    /// Returns at once. An attempt without a record gets one that says that it was stopped, before
+    /// that is reported. An attempt whose record this version can't read goes on: coordinators
+    /// order its end again once another agent leads.
+    async fn stop(&self, attempt: AttemptId, grace_ms: u64) -> Result<(), RuntimeError> {
+        let state = AttemptState::Starting { waiting_for: "its end".to_owned() };
+        let (handle, is_new) = self.shared.reserve(attempt, || AttemptHandle::new(state));
+        let state = handle.state.borrow().clone();
+        if handle.is_left_alone {
+            tracing::warn!(%attempt, "an attempt is ordered to stop and goes on: it needs a newer agent, which can read its record");
+        }
+        if !is_new && (state.is_final() || handle.is_left_alone) {
+            self.shared.report(attempt, &handle, state).await;
+            return Ok(());
+        }
+        handle.stop.send_replace(Some(grace_ms));
+        if is_new {
+            spawn_task(&self.shared, attempt, handle, Origin::Unknown);
+        }
+        Ok(())
+    }
+
+    /// Extends the lease of an attempt's guards.
+    fn extend_permission(&self, attempt: AttemptId, until: MonotonicMs) {
+        // Ended attempts have no lease. The lock keeps the attempt from ending in between.
+        let attempts = self.shared.lock_attempts();
+        if attempts.get(&attempt).is_some_and(|handle| !handle.state.borrow().is_final()) {
+            self.shared.guard_leases.extend(attempt, until);
+        }
+    }
+
+    async fn recover(&self) -> Result<Vec<(AttemptId, AttemptState)>, RuntimeError> {
+        Ok(self.recover_known(0).await?.into_iter().map(|(known, state)| (known.attempt, state)).collect())
+    }
+
+    /// Deletes the record of an attempt that has ended. One that may still run on its nodes ends
+    /// first: a user declared it gone.
+    async fn forget(&self, attempt: AttemptId) -> Result<(), RuntimeError> {
+        let handle = self.shared.lock_attempts().get(&attempt).cloned();
+        if let Some(handle) = handle.filter(|handle| !handle.state.borrow().is_final()) {
+            if handle.state.borrow().unconfirmed().is_some() {
+                handle.is_forgotten.cancel();
+            }
+            return Ok(());
+        }
+        let deleted = self.shared.records.delete(attempt).await;
+        deleted
+            .map_err(|error| RuntimeError::Cluster { what: "an attempt's record stays", cause: error.to_string() })?;
+        self.shared.lock_attempts().remove(&attempt);
+        Ok(())
+    }
+
+    async fn frameworks(&self) -> Vec<FrameworkCheck> {
+        frameworks::check(&self.shared.api).await
+    }
+}

@@ -1,0 +1,127 @@
+//! Creation of a guard's plan from an order: the steps that all frameworks share, and the choice of
+//! the framework's module.
+
+use std::path::PathBuf;
+
+use agent_runtime::guard::plan::Plan;
+use agent_runtime::guard::record::GuardRecord;
+use agent_runtime::members::{Member, members};
+use protocol::workload::{Features, Framework};
+
+use super::environment::BaseEnvironment;
+use super::python::Progress;
+use super::users::{self, JobUsers, STATUS};
+use super::{AttemptOrder, Inner, batch, blocking, ray, spark};
+
+/// The input for each framework's plan.
+pub(super) struct Layout<'a> {
+    /// The order.
+    pub order: &'a AttemptOrder,
+    /// The attempt's folder.
+    pub record: &'a GuardRecord,
+    /// The members of the gang in rank order.
+    pub members: Vec<Member>,
+    /// The environment that all processes share.
+    pub base: BaseEnvironment,
+    /// The working directory of the user's command.
+    pub working_dir: PathBuf,
+}
+
+impl Layout<'_> {
+    /// Returns the time that the attempt runs on without permission, in ms.
+    pub(super) fn fence_ms(&self) -> Option<u64> {
+        self.order.launch.spec.fence().map(|after| after.0)
+    }
+
+    /// Returns the log file of a process.
+    pub(super) fn log(&self, name: &str) -> PathBuf {
+        self.record.path("logs").join(format!("{name}.log"))
+    }
+}
+
+/// Installs the dependencies of the attempt and creates its plan. The error is shown to the user.
+pub(super) async fn plan(
+    inner: &Inner,
+    record: &GuardRecord,
+    order: &AttemptOrder,
+    progress: Progress,
+) -> Result<Plan, String> {
+    let framework = order.launch.spec.framework().map_err(|e| e.to_string())?;
+    if let Some(secret) = order.launch.spec.secrets.first() {
+        let cluster = &inner.config.cluster;
+        return Err(format!(
+            "it needs Secret {}, but {cluster} runs workloads as processes, without secrets; set \
+             spec.placement.regions.require to regions with Kubernetes clusters",
+            secret.name
+        ));
+    }
+    // The coordinators place no such workload here, unless this cluster's agent was another until a moment ago.
+    if let Some(feature) = order.launch.spec.features().first_missing_in(Features::OF_PROCESSES) {
+        let (cluster, others) = (&inner.config.cluster, feature.supported_by());
+        return Err(format!(
+            "{cluster} runs workloads as processes, so it can't apply {feature}; submit it to {others}"
+        ));
+    }
+    let code = order.launch.spec.code.as_ref().map(|_| super::code::directory(record));
+    let written = order.launch.spec.working_dir.as_ref().map(PathBuf::from);
+    let working_dir = code.clone().or(written).unwrap_or_else(|| record.path("work"));
+    let layout = Layout {
+        order,
+        record,
+        members: members(&order.launch, &order.devices),
+        base: BaseEnvironment::of(&order.launch, &inner.config, record),
+        working_dir,
+    };
+    super::private_dir(&record.path(STATUS)).map_err(|e| format!("can't create its folder {STATUS}: {e}"))?;
+    let mut plan = match framework {
+        Framework::Batch => batch::plan(&layout),
+        Framework::Ray => {
+            let python = ray::install(&inner.config.cache_dir, progress).await?;
+            let scratch = scratch(inner, order).await?;
+            ray::plan(&layout, &python, &scratch)
+        }
+        Framework::Spark => {
+            let python = spark::install(&inner.config.cache_dir, progress).await?;
+            spark::plan(&layout, &python)
+        }
+    }?;
+    plan.scratch.extend(code);
+    if inner.config.users == JobUsers::Own {
+        let user = users::new_user();
+        plan.user = Some(user);
+        let (record, given) = (record.clone(), plan.clone());
+        blocking(move || users::hand_over(&record, &given, user)).await?;
+    }
+    Ok(plan)
+}
+
+/// Creates a folder with a short path for this attempt. Ray's sockets are several levels below it,
+/// and the length of their paths is limited.
+async fn scratch(inner: &Inner, order: &AttemptOrder) -> Result<PathBuf, String> {
+    let (parent, mode) = (inner.config.runtime_dir.clone(), inner.config.users.mode_of_parents());
+    let attempt = order.launch.attempt;
+    let dir = parent.join(format!("{:012x}-{}", attempt.workload.0 & 0xffff_ffff_ffff, attempt.number));
+    let made = dir.clone();
+    blocking(move || {
+        super::private_dir(&parent)?;
+        own(&parent, mode)?;
+        super::private_dir(&made)
+    })
+    .await
+    .map_err(|e: std::io::Error| format!("can't create the folder {}: {e}", dir.display()))?;
+    Ok(dir)
+}
+
+/// Checks that the folder belongs to this user, and sets its permissions. Its path is predictable, so someone else may have
+/// created it first.
+fn own(dir: &std::path::Path, mode: u32) -> std::io::Result<()> {
+    use std::os::unix::fs::{MetadataExt, PermissionsExt};
+    let meta = std::fs::symlink_metadata(dir)?;
+    if !meta.is_dir() || meta.uid() != rustix::process::getuid().as_raw() {
+        return Err(std::io::Error::other("it is not a folder of this user; remove it"));
+    }
+    if meta.permissions().mode() & 0o777 != mode {
+        std::fs::set_permissions(dir, std::fs::Permissions::from_mode(mode))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,152 @@
+//! The usage and demand of each pool. It is derived from the workloads, updated with
+//! them, and never stored.
+
+use std::collections::BTreeMap;
+
+use imbl::OrdMap;
+use protocol::control::GroupPlacement;
+use protocol::ids::PoolName;
+use protocol::placement::members;
+use protocol::pool::{Amounts, Resource};
+use protocol::resources::Resources;
+use protocol::sku::Sku;
+use protocol::workload::{GroupNeed, Preemptible};
+
+use crate::state::{QueueEntry, QueueKey, Tenant, Workload};
+
+/// The usage and demand of one pool.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Usage {
+    /// The queued workloads, in order.
+    pub queue: OrdMap<QueueKey, QueueEntry>,
+    /// Resources that queued gangs need, except those that wait for dependencies.
+    pub pending: Amounts,
+    /// Resources that live attempts hold.
+    pub held: Amounts,
+    /// The part of `held` that is being given up.
+    pub(crate) ending: Amounts,
+    /// Resources that the live attempts of each user hold.
+    pub by_user: OrdMap<Tenant, Resources>,
+    /// Resources that live attempts hold and that can't be preempted.
+    pub non_preemptible: Amounts,
+    /// The number of workloads that have not ended.
+    pub live: u64,
+    /// The number of parents and schedules among `live`.
+    pub delegating: u64,
+}
+
+/// Usage by pool. Pools whose workloads have all ended have no entry.
+pub(crate) type UsageByPool = BTreeMap<PoolName, Usage>;
+
+/// Passes what some members use to a function, resource by resource.
+fn count(each: &Resources, members: u32, model: Option<&Sku>, mut to: impl FnMut(Resource, u64)) {
+    let all = each.times(members.into());
+    to(Resource::Cpu, all.cpu_milli);
+    to(Resource::Memory, all.memory_mib);
+    to(Resource::Gpu, all.gpu_milli);
+    if let Some(model) = model {
+        to(Resource::Model(model.clone()), all.gpu_milli);
+    }
+}
+
+fn count_needed(group: &GroupNeed, to: impl FnMut(Resource, u64)) {
+    count(&group.each, group.count, group.skus.first().filter(|_| group.skus.len() == 1), to);
+}
+
+/// Calls `to` with the amount of each resource that so many members of a placed group hold.
+pub fn count_placed(group: &GroupPlacement, members: u32, to: impl FnMut(Resource, u64)) {
+    count(&group.each, members, group.sku.as_ref(), to);
+}
+
+/// Returns what a gang needs. A group that accepts several GPU models, or any, counts as `gpu` but
+/// as no model, because its model is not known yet.
+pub fn needs(gang: &[GroupNeed]) -> Amounts {
+    let mut sum = Amounts::default();
+    gang.iter().for_each(|group| count_needed(group, |resource, amount| sum.add(resource, amount)));
+    sum
+}
+
+/// Returns what placed groups hold.
+pub fn holds<'a>(placement: impl IntoIterator<Item = &'a GroupPlacement>) -> Amounts {
+    let mut sum = Amounts::default();
+    for group in placement {
+        count_placed(group, members(group), |resource, amount| sum.add(resource, amount));
+    }
+    sum
+}
+
+/// Returns true if placed groups hold any of a resource.
+pub fn holds_any(placement: &[GroupPlacement], resource: &Resource) -> bool {
+    placement.iter().filter(|group| members(group) > 0).any(|group| match resource {
+        Resource::Cpu => group.each.cpu_milli > 0,
+        Resource::Memory => group.each.memory_mib > 0,
+        Resource::Gpu => group.each.gpu_milli > 0,
+        Resource::Model(sku) => group.each.gpu_milli > 0 && group.sku.as_ref() == Some(sku),
+    })
+}
+
+/// Returns the requests of all placed members.
+pub fn total<'a>(placement: impl IntoIterator<Item = &'a GroupPlacement>) -> Resources {
+    placement.into_iter().fold(Resources::ZERO, |sum, group| sum + group.each.times(members(group).into()))
+}
+
+impl Usage {
+    /// Changes the sum of a workload's user by what its live attempt holds.
+    fn update_user(&mut self, workload: &Workload, change: impl Fn(Resources, Resources) -> Resources) {
+        let Some(attempt) = workload.live_attempt() else { return };
+        let user = Tenant::of(workload);
+        match change(self.by_user.get(&user).copied().unwrap_or_default(), total(attempt.held())) {
+            Resources::ZERO => self.by_user.remove(&user),
+            sum => self.by_user.insert(user, sum),
+        };
+    }
+
+    /// Changes each sum by what a workload contributes to it.
+    fn update(&mut self, workload: &Workload, change: impl Fn(&mut Amounts, Resource, u64)) {
+        // A workload that waits for dependencies requests nothing yet.
+        if (workload.is_in_queue() || workload.tasks.is_some()) && !workload.is_dependent() {
+            for group in workload.tasks.as_ref().map_or_else(|| workload.spec.gang(), |tasks| tasks.waiting_demand()) {
+                count_needed(&group, |resource, amount| change(&mut self.pending, resource, amount));
+            }
+        }
+        let Some(attempt) = workload.live_attempt() else { return };
+        for group in attempt.held() {
+            count_placed(group, members(group), |resource, amount| change(&mut self.held, resource, amount));
+        }
+        for group in attempt.ending() {
+            count_placed(group, members(group), |resource, amount| change(&mut self.ending, resource, amount));
+        }
+        for group in attempt.placement.iter().filter(|_| workload.spec.preemptible == Preemptible::No) {
+            // Members beyond the minimum can always be preempted.
+            let protected = members(group).min(workload.min_members(&group.group));
+            count_placed(group, protected, |resource, amount| change(&mut self.non_preemptible, resource, amount));
+        }
+    }
+}
+
+/// Adds a workload to the usage of its pool.
+pub(crate) fn add_workload(all: &mut UsageByPool, workload: &Workload) {
+    if workload.phase.is_terminal() {
+        return;
+    }
+    let usage = all.entry(workload.pool.clone()).or_default();
+    usage.live += 1;
+    usage.delegating += u64::from(workload.delegates());
+    usage.update(workload, Amounts::add);
+    usage.update_user(workload, |sum, held| sum + held);
+}
+
+/// Removes a workload from the usage of its pool. It must not have changed since it was added.
+pub(crate) fn remove_workload(all: &mut UsageByPool, workload: &Workload) {
+    if workload.phase.is_terminal() {
+        return;
+    }
+    let Some(usage) = all.get_mut(&workload.pool) else { return };
+    usage.live -= 1;
+    usage.delegating -= u64::from(workload.delegates());
+    usage.update(workload, |sum, resource, amount| sum.take(&resource, amount));
+    usage.update_user(workload, |sum, held| sum.saturating_sub(&held));
+    if usage.live == 0 {
+        all.remove(&workload.pool);
+    }
+}

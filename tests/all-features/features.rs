@@ -1,0 +1,3 @@
+//! Never built. Cargo requires a target in each package.
+
+fn main() {}

@@ -122,22 +122,32 @@ impl Schema {
     /// # Panics
     /// Panics if two types have the same name.
     pub fn define<T>(&mut self, name: &str, parameters: &[String], shape: impl FnOnce(&mut Schema) -> Shape) -> String {
-        let name = if parameters.is_empty() { name.into() } else { format!("{name}<{}>", parameters.join(", ")) };
-        let owner = std::any::type_name::<T>();
-        match self.owners.insert(name.clone(), owner) {
-            None => {
-                let mut shape = shape(self);
-                match &mut shape {
-                    Shape::Same(_) => {}
-                    Shape::Fields(fields) => fields.sort_by_key(|field| field.number),
-                    Shape::Variants(variants) => variants.sort_by_key(|variant| variant.number),
-                }
-                self.types.insert(name.clone(), shape);
-            }
-            Some(other) => {
-                assert_eq!(other, owner, "two types are stored as {name}: give one of them #[n(name = \"…\")]");
-            }
+        // This function is compiled once for each of several hundred records, so the work is done by others.
+        let name = full_name(name, parameters);
+        if self.register(&name, std::any::type_name::<T>()) {
+            let shape = shape(self);
+            self.insert_sorted(&name, shape);
         }
         name
     }
+
+    /// Notes which type has a name. Returns true if the name is new.
+    fn register(&mut self, name: &str, owner: &'static str) -> bool {
+        let Some(other) = self.owners.insert(name.to_owned(), owner) else { return true };
+        assert_eq!(other, owner, "two types are stored as {name}: give one of them #[n(name = \"…\")]");
+        false
+    }
+
+    fn insert_sorted(&mut self, name: &str, mut shape: Shape) {
+        match &mut shape {
+            Shape::Same(_) => {}
+            Shape::Fields(fields) => fields.sort_by_key(|field| field.number),
+            Shape::Variants(variants) => variants.sort_by_key(|variant| variant.number),
+        }
+        self.types.insert(name.to_owned(), shape);
+    }
+}
+
+fn full_name(name: &str, parameters: &[String]) -> String {
+    if parameters.is_empty() { name.into() } else { format!("{name}<{}>", parameters.join(", ")) }
 }

@@ -175,7 +175,9 @@ async fn idle_watch_heartbeats_until_timeout_or_shutdown() {
     while timed.event().await.is_some() {}
     api.stop.cancel();
     while watch.event().await.is_some() {}
-    tokio::time::timeout(Duration::from_secs(20), api.task).await.unwrap().unwrap().unwrap();
+    // From here on only timers move the clock, so a stall of the machine doesn't count against the limit.
+    tokio::time::pause();
+    tokio::time::timeout(Duration::from_secs(4), api.task).await.unwrap().unwrap().unwrap();
 }
 
 #[tokio::test]

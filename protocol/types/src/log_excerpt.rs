@@ -13,6 +13,12 @@ pub fn has_worker_logs(spec: &WorkloadSpec) -> bool {
     spec.defined_kind().is_some() || spec.framework() != Ok(Framework::Batch)
 }
 
+/// Returns true if a log has the lines of several members, each behind its member's name. `worker` is the one whose
+/// log was requested.
+pub fn is_merged(spec: &WorkloadSpec, worker: Option<u32>, has_several_members: bool) -> bool {
+    worker.is_none() && !has_worker_logs(spec) && has_several_members
+}
+
 /// Shortens a log that arrives in parts. Only its end is held in memory.
 #[derive(Debug)]
 pub struct Excerpt {

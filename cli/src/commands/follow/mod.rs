@@ -9,7 +9,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use protocol::api::WorkloadObject;
 use protocol::ids::{UnixMs, WorkloadKey};
-use protocol::log_excerpt::has_worker_logs;
+use protocol::log_excerpt;
 use protocol::log_lines::LinePrefix;
 use tidewater_client::{Change, Changes, Client, ClientError, LogQuery, LogWindow, Scope};
 
@@ -185,7 +185,7 @@ fn unread(object: &WorkloadObject, worker: Option<u32>, window: LogWindow) -> Se
     let members: u64 = spec.gang().iter().map(|need| u64::from(need.count)).sum();
     let completions = object.status.as_ref().and_then(|status| status.completions.as_ref());
     let has_members = members > 1 || completions.is_some_and(|job| job.total > 1) || spec.elastic().count() > 0;
-    let is_merged = worker.is_none() && !has_worker_logs(spec) && has_members;
+    let is_merged = log_excerpt::is_merged(spec, worker, has_members);
     let now = || UnixMs(UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64));
     let tail =
         window.tail.map(|lines| Tail { requested_at: now(), is_empty: lines == 0, keeps_times: window.timestamps });

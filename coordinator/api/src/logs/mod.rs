@@ -175,9 +175,9 @@ fn select_log(workload: &Workload, requested: &LogRequest) -> LogSource {
             let has_ranks = !protocol::log_excerpt::has_worker_logs(&workload.spec);
             let rank = requested.worker.filter(|_| has_run && has_ranks && requested.container.is_none());
             let lines = rank.map(|rank| MemberLines::new(attempt.full_placement(), completions, rank));
-            let is_batch = workload.spec.framework() == Ok(Framework::Batch);
             let members = attempt.full_placement().iter().map(GroupPlacement::members).sum::<u32>().max(completions);
-            LogSource::Log { query, lines, is_merged: requested.worker.is_none() && is_batch && members > 1 }
+            let is_merged = protocol::log_excerpt::is_merged(&workload.spec, requested.worker, members > 1);
+            LogSource::Log { query, lines, is_merged }
         }
         None if workload.phase.is_terminal() || !attempts.is_empty() => {
             let kept: Vec<String> = attempts.iter().map(|a| a.number.to_string()).collect();

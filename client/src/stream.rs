@@ -4,6 +4,7 @@ use std::pin::Pin;
 
 use futures_util::{Stream, StreamExt};
 use protocol::api::{Status, WatchEvent, WorkloadObject};
+use serde::Deserialize;
 use serde_json::Value;
 
 use crate::{ClientError, visible};
@@ -84,7 +85,7 @@ impl Watch {
         let bad = |e: serde_json::Error| self.invalid(format!("a watch event is invalid: {e}"));
         let line = if self.for_people { visible::in_json(line) } else { line.into() };
         let event: WatchEvent<Value> = serde_json::from_slice(&line).map_err(bad)?;
-        let workload = |object: Value| serde_json::from_value(object).map(Box::new).map_err(bad);
+        let workload = |object: Value| Deserialize::deserialize(&object).map(Box::new).map_err(bad);
         match event.kind.as_str() {
             "ADDED" | "MODIFIED" => workload(event.object).map(WorkloadWatchEvent::Changed),
             "DELETED" => workload(event.object).map(WorkloadWatchEvent::Deleted),

@@ -94,7 +94,7 @@ impl Client {
     pub async fn why(&self, key: &WorkloadKey) -> Result<WorkloadExplanation, ClientError> {
         let object: Value = self.read(&["explain", key.namespace.as_str(), key.name.as_str()], &[]).await?;
         let text = object["text"].as_str().unwrap_or_default().to_owned();
-        let explanation = serde_json::from_value(object.clone()).ok();
+        let explanation = serde::Deserialize::deserialize(&object).ok();
         Ok(WorkloadExplanation { object, text, explanation })
     }
 

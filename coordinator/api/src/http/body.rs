@@ -9,10 +9,11 @@ use axum::extract::{FromRequest, Request};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use manifest::Budget;
-use protocol::api::MAX_LIST_BYTES;
+use protocol::api::{MAX_LIST_BYTES, WorkloadObject};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::parse;
 use crate::errors::ApiError;
 
 /// The maximum size of a request body, in bytes, unless it is a list of workloads.
@@ -83,12 +84,13 @@ impl RequestBody {
     /// # Errors
     /// The body is invalid. The message names the position and the field.
     pub fn parse<T: DeserializeOwned>(self) -> Result<T, ApiError> {
-        self.parse_single()
-    }
-
-    pub(crate) fn parse_single<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
         self.check(MAX_BODY, Budget::OBJECT)?;
         parse(self.format.clone()?, self.up_to(MAX_BODY)?)
+    }
+
+    pub(crate) fn parse_workload(&self) -> Result<WorkloadObject, ApiError> {
+        self.check(MAX_BODY, Budget::OBJECT)?;
+        parse_workloads(self.format.clone()?, self.up_to(MAX_BODY)?)
     }
 
     /// Checks the size and the budget of a body that may be a list of workloads.
@@ -168,57 +170,31 @@ pub(crate) struct CheckedList<'a> {
 
 impl CheckedList<'_> {
     pub fn parse<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
-        parse(self.format, self.bytes)
+        parse_workloads(self.format, self.bytes)
     }
 }
 
 fn parse<T: DeserializeOwned>(format: BodyFormat, body: &[u8]) -> Result<T, ApiError> {
     match format {
-        BodyFormat::Json => json(body),
-        BodyFormat::Yaml => yaml(body),
+        BodyFormat::Json => parse::json(body),
+        BodyFormat::Yaml => parse::yaml(body),
     }
 }
 
-fn json<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
-    // Tracking the path of fields doubles the cost of parsing, so only invalid bodies are parsed
-    // that way.
-    if let Ok(value) = serde_json::from_slice(body) {
+/// Parses workloads, which are submitted at high rates. Valid JSON has a parser of its own, which is
+/// several times as fast as the general one.
+fn parse_workloads<T: DeserializeOwned>(format: BodyFormat, body: &[u8]) -> Result<T, ApiError> {
+    if format == BodyFormat::Json
+        && let Ok(value) = serde_json::from_slice(body)
+    {
         return Ok(value);
     }
-    let mut reader = serde_json::Deserializer::from_slice(body);
-    let value = serde_path_to_error::deserialize(&mut reader)
-        .map_err(|e| ApiError::Malformed(format!("JSON: {}{}", field_prefix(e.path()), e.inner())))?;
-    reader.end().map_err(|e| ApiError::Malformed(format!("JSON: {e}")))?;
-    Ok(value)
-}
-
-fn yaml<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
-    let text = std::str::from_utf8(body)
-        .map_err(|e| ApiError::Malformed(format!("YAML: invalid UTF-8 at byte {}", e.valid_up_to())))?;
-    let mut field = String::new();
-    // The parser's own limits are too low for long lists. Only aliases make more nodes than half the bytes.
-    let nodes = (text.len() / 2).max(250_000);
-    let options = serde_saphyr::options! { budget: serde_saphyr::budget! { max_nodes: nodes, max_events: 4 * nodes } };
-    let parsed = serde_saphyr::with_deserializer_from_str_with_options(text, options, |reader| {
-        serde_path_to_error::deserialize(reader).map_err(|e| {
-            field = field_prefix(e.path());
-            e.into_inner()
-        })
-    });
-    parsed.map_err(|e| ApiError::Malformed(format!("YAML: {field}{}", e.without_snippet())))
-}
-
-/// Returns the path of a field as a prefix for messages; empty for the whole document.
-fn field_prefix(path: &serde_path_to_error::Path) -> String {
-    let text = path.to_string();
-    if text == "." { String::new() } else { format!("{text}: ") }
+    parse(format, body)
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use protocol::api::WorkloadObject;
-
     use super::*;
 
     const HEAD: &str = "apiVersion: tidewater.dev/v1\nkind: Workload\nmetadata: {name: a}\nspec:\n  batch:\n    command: [x]\n    groups:\n";

@@ -8,5 +8,6 @@ pub(crate) mod offload;
 pub mod origin;
 pub mod paging;
 pub mod params;
+pub(crate) mod parse;
 pub mod server;
 pub(crate) mod websocket;

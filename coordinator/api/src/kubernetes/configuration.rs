@@ -8,7 +8,6 @@ use protocol::access::Role;
 use protocol::api::{API_VERSION, ClientMetadata, Metadata};
 use protocol::ids::{ClusterName, LogIndex, Uid};
 use protocol::workload::SpecError;
-use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
@@ -18,6 +17,7 @@ use super::object::{Object, name_of, to_json, version_of};
 use super::selector::Selector;
 use crate::config::{ConfigName, ConfigObject, ConfigReader, ConfigView};
 use crate::errors::ApiError;
+use crate::http::parse;
 use crate::objects;
 use crate::paging::{Page, Remainder};
 use crate::routes::Needs;
@@ -218,7 +218,7 @@ fn fault(field: &str, problem: impl ToString) -> Vec<SpecError> {
 
 fn set<T: ConfigObject>(object: &Value, client: ClientMetadata, expect: Expect) -> Result<Command, Vec<SpecError>> {
     let name = name_of(object).parse::<T::Name>().map_err(|error| fault("metadata.name", error))?;
-    let spec = T::Spec::deserialize(&object["spec"]).map_err(|error| fault("spec", error))?;
+    let spec = parse::value(&object["spec"]).map_err(|error| fault("spec", error.problem))?;
     command::<T>(name, spec, Some(client), expect)
 }
 

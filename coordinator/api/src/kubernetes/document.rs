@@ -14,6 +14,7 @@ use super::object::name_of;
 use super::protobuf;
 use crate::body::RequestBody;
 use crate::errors::ApiError;
+use crate::http::parse;
 use crate::workloads::warning_headers;
 
 /// The most unknown fields that are dropped. The object is read again after each.
@@ -96,20 +97,19 @@ pub fn decode_with_spec<Spec: DeserializeOwned>(
     }
     let mut unknown = vec![];
     loop {
-        // Tracking the path of fields doubles the cost of parsing.
-        let parsed = Document::<Spec>::deserialize(&*object).or_else(|_| serde_path_to_error::deserialize(&*object));
-        let error = match parsed {
+        let error = match parse::value::<Document<Spec>>(object) {
             Ok(Document { metadata, spec, .. }) => {
                 return Ok((metadata, if validation == "Warn" { unknown } else { vec![] }, spec));
             }
             Err(error) => error,
         };
-        let (path, problem) = (error.path().to_string(), error.inner().to_string());
+        let path = error.path.to_string();
+        let problem = error.problem;
         let Some(rest) = problem.strip_prefix("unknown field ") else {
             return Err(call.kind.invalid_field(name_of(object), &path, problem));
         };
         unknown.push(format!("unknown field {path:?}"));
-        if validation == "Strict" || unknown.len() > MAX_UNKNOWN || remove(object, error.path()).is_none() {
+        if validation == "Strict" || unknown.len() > MAX_UNKNOWN || remove(object, &error.path).is_none() {
             let (kind, known) = (call.kind.name, rest.split_once(", ").map_or("", |(_, known)| known));
             let version = super::kinds::group_and_version(call.kind.api_version).1;
             return Err(ApiError::Malformed(format!(

@@ -13,7 +13,6 @@ use protocol::kinds::{Catalog, KindSpec, remove_at};
 use protocol::workload::{
     Controls, NativeManifest, SpecError, WorkloadSpec, unchecked_workload_of, without_server, workload_in, workload_of,
 };
-use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::call::Call;
@@ -26,6 +25,7 @@ use super::{controls, revisions, schedules, spark_submit};
 use crate::archive::FoundWorkload;
 use crate::body::JsonResponse;
 use crate::errors::ApiError;
+use crate::http::parse;
 use crate::objects::WorkloadCopy;
 use crate::watch::WorkloadFilter;
 use crate::workloads::admission::fleet_catalog;
@@ -374,7 +374,7 @@ fn workload(
         spark_submit::check_name(&manifest).map_err(|fault| kind.invalid(name, vec![fault]))?;
         return read(&manifest).map_err(|faults| kind.invalid(name, faults));
     }
-    let spec = Deserialize::deserialize(&object["spec"]).map_err(|error| kind.invalid_field(name, "spec", error))?;
+    let spec = parse::value(&object["spec"]).map_err(|error| kind.invalid_field(name, "spec", error.problem))?;
     named(call, name, spec)
 }
 

@@ -14,6 +14,7 @@ use serde_json::json;
 
 use super::{forms, frame};
 use crate::errors::ApiError;
+use crate::http::parse;
 use crate::params::Params;
 use crate::sign_in::Veil;
 use crate::workloads::forecast::simulate;
@@ -45,7 +46,7 @@ fn spec(params: &Params, members: u32) -> Result<WorkloadSpec, ApiError> {
         "priority": params.parsed::<i32>("priority")?.unwrap_or(0),
         "batch": {"command": ["true"], "groups": [group]},
     });
-    serde_json::from_value(spec).map_err(|error| ApiError::Malformed(error.to_string()))
+    parse::value(&spec).map_err(|error| ApiError::Malformed(error.problem))
 }
 
 async fn content(api: &Api, params: &Params) -> Result<Markup, ApiError> {

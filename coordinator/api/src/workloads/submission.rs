@@ -140,7 +140,7 @@ fn is_repeat(error: &ApiError) -> bool {
 }
 
 fn single(body: &RequestBody) -> Result<Submitted, ApiError> {
-    let mut workload = [body.parse_single::<WorkloadObject>()?];
+    let mut workload = [body.parse_workload()?];
     reread_yaml(body, &mut workload);
     let [workload] = workload;
     Ok(Submitted::Single(Box::new(workload.into())))

@@ -62,6 +62,11 @@ async fn run_blocking<T: Send + 'static>(
 
 /// Starts blocking work within the caller's span.
 pub(crate) fn spawn<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> tokio::task::JoinHandle<T> {
+    // With a box, Tokio's task is compiled once for each type of result, instead of once for each caller.
+    spawn_boxed(Box::new(work))
+}
+
+fn spawn_boxed<T: Send + 'static>(work: Box<dyn FnOnce() -> T + Send>) -> tokio::task::JoinHandle<T> {
     let span = tracing::Span::current();
     tokio::task::spawn_blocking(move || span.in_scope(work))
 }

@@ -13,6 +13,7 @@ use std::time::Duration;
 use access::tls::{CertificateOwner, ServerTls};
 use axum::Router;
 use axum::http::Request;
+use futures_util::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
@@ -69,41 +70,44 @@ const PAUSE: Duration = Duration::from_millis(200);
 ///
 /// # Errors
 /// The listener can't be set up.
-pub async fn serve(
+pub fn serve(
     listener: TcpListener,
     tls: Option<Arc<ServerTls>>,
     router: Router,
     limits: ConnectionLimits,
     stop: CancellationToken,
-) -> std::io::Result<()> {
-    set_options(&listener)?;
-    // Many clients connect at once after a failover, and each that finds the backlog full waits for a second.
-    rustix::net::listen(&listener, i32::try_from(limits.all).unwrap_or(i32::MAX))?;
-    let (slots, clients, connections) =
-        (Arc::new(Semaphore::new(limits.all)), Arc::<Clients>::default(), TaskTracker::new());
-    while let Some(slot) = stop.run_until_cancelled(slots.clone().acquire_owned()).await {
-        let slot = slot.expect("the semaphore is never closed");
-        let Some(accepted) = stop.run_until_cancelled(listener.accept()).await else { break };
-        let (socket, address) = match accepted {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                tracing::warn!(%error, "can't accept an HTTP connection");
-                tokio::time::sleep(PAUSE).await;
+) -> BoxFuture<'static, std::io::Result<()>> {
+    // A boxed future is compiled here, instead of in each crate that awaits it.
+    Box::pin(async move {
+        set_options(&listener)?;
+        // Many clients connect at once after a failover, and each that finds the backlog full waits for a second.
+        rustix::net::listen(&listener, i32::try_from(limits.all).unwrap_or(i32::MAX))?;
+        let (slots, clients, connections) =
+            (Arc::new(Semaphore::new(limits.all)), Arc::<Clients>::default(), TaskTracker::new());
+        while let Some(slot) = stop.run_until_cancelled(slots.clone().acquire_owned()).await {
+            let slot = slot.expect("the semaphore is never closed");
+            let Some(accepted) = stop.run_until_cancelled(listener.accept()).await else { break };
+            let (socket, address) = match accepted {
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    tracing::warn!(%error, "can't accept an HTTP connection");
+                    tokio::time::sleep(PAUSE).await;
+                    continue;
+                }
+            };
+            let Some(place) = clients.admit(address, limits.per_address) else {
+                tracing::debug!(%address, "closed an HTTP connection: there are too many from this address");
                 continue;
-            }
-        };
-        let Some(place) = clients.admit(address, limits.per_address) else {
-            tracing::debug!(%address, "closed an HTTP connection: there are too many from this address");
-            continue;
-        };
-        let (router, stop) = (router.clone(), stop.clone());
-        connections.spawn(handle(socket, tls.clone(), router, limits.idle, stop, (slot, place)));
-    }
-    drop(listener);
-    connections.close();
-    // A client that keeps its connection busy must not keep the process alive.
-    let _ = tokio::time::timeout(GRACE, connections.wait()).await;
-    Ok(())
+            };
+            let (router, stop) = (router.clone(), stop.clone());
+            connections.spawn(handle(socket, tls.clone(), router, limits.idle, stop, (slot, place)));
+        }
+        drop(listener);
+        connections.close();
+        // A client that keeps its connection busy must not keep the process alive.
+        let _ = tokio::time::timeout(GRACE, connections.wait()).await;
+        Ok(())
+    })
 }
 
 async fn handle(

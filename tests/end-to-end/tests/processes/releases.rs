@@ -54,11 +54,40 @@ pub fn data_of_0_3_0_opens(test_env: &TestEnvironment) -> anyhow::Result<TestRes
         };
         cli("logs -n team-a ok")?.prints("workers-1 | hi")?;
         cli("logs -n team-a local-code")?.prints("from the code")?;
-        let usage = cli("usage --by pool,user,model --since 2026-12-31 -o csv")?;
-        std::fs::read_to_string(file("0.3.0", "usage.csv"))?.lines().try_for_each(|row| usage.prints(row))?;
+        has_usage_of_0_3_0(&cli("usage --by pool,user,model --since 2026-12-31 -o csv")?.out)?;
+        cli("capacity --since 2026-12-31T09:00:00Z -o csv")?.prints("2026-12-31T09:25:00.000Z,,H100,80,")?;
     }
+    // A submission is refused if its namespace lacks the code.
+    let workloads = "/apis/tidewater.dev/v1/namespaces/team-a/workloads";
+    let mut again = batch("same-code", &["sh", "say.sh"], 1, &[]);
+    again["metadata"]["namespace"] = "team-a".into();
+    again["spec"]["code"] = federation.api.get(&format!("{workloads}/local-code"))?["spec"]["code"].take();
+    ensure!(federation.api.post(workloads, &again)?["spec"]["code"].is_string(), "{again} has no code");
     close(test_env, federation)?;
     Ok(TestResult::Passed)
+}
+
+/// Compares a report with the one of 0.3.0. A job on an A100 ran at the stop, so its hours and its cost keep growing.
+fn has_usage_of_0_3_0(now: &str) -> anyhow::Result<()> {
+    let before = std::fs::read_to_string(file("0.3.0", "usage.csv"))?;
+    ensure!(
+        now.lines().count() == before.lines().count(),
+        "it was {before}
+and is {now}"
+    );
+    let columns: Vec<&str> = before.lines().next().context("no header")?.split(',').collect();
+    for (row, earlier_row) in now.lines().zip(before.lines()) {
+        for ((cell, earlier), column) in row.split(',').zip(earlier_row.split(',')).zip(&columns) {
+            let grows = row.contains("A100") && ["gpu_hours", "unmeasured_gpu_hours", "cost"].contains(column);
+            let is_kept = if grows { cell.parse::<f64>()? >= earlier.parse()? } else { cell == earlier };
+            ensure!(
+                is_kept,
+                "{column} differs: it was {before}
+and is {now}"
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Starts three coordinators on the stores of a release, which must list every object as it was. No agent joins, so

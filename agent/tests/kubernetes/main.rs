@@ -26,6 +26,7 @@ mod runtime_storms;
 mod runtime_waits;
 mod runtime_world;
 mod schemas;
+mod shared_plane;
 mod tokens;
 
 use std::process::ExitCode;
@@ -49,12 +50,8 @@ const TESTS: &[(&str, Test)] = &[
     ("runtime::start_failures_report_reason", |b| Box::pin(runtime::refusals(b))),
     ("runtime_ends::pods_on_lost_nodes_need_exit_confirmation", |b| Box::pin(runtime_ends::ends(b))),
     ("runtime_ends::other_federation_leaves_attempts_alone", |b| Box::pin(runtime_ends::federations(b))),
-    ("runtime_causes::verdict_considers_all_members_and_nodes", |b| Box::pin(runtime_causes::causes(b))),
-    ("runtime_causes::notices_start_the_grace_period", |b| Box::pin(runtime_causes::notices(b))),
-    ("runtime_waits::waits_are_reported_and_limited", |b| Box::pin(runtime_waits::waits(b))),
     (LANDING, |b| Box::pin(runtime_gate::landing(b))),
     ("runtime_gate::refused_pods_are_withdrawn_or_recreated", |b| Box::pin(runtime_gate::refusals(b))),
-    ("runtime_jobs::independent_pods_finish_exactly_once", |b| Box::pin(runtime_jobs::independent(b))),
     (RAY_WAITS, |b| Box::pin(runtime_waits::of_ray(b))),
     ("tokens::secrets_are_created_refreshed_and_deleted", |b| Box::pin(tokens::tokens(b))),
     ("runtime_crashes::attempts_run_once_despite_api_server_crash", |b| Box::pin(runtime_crashes::api_server(b))),
@@ -64,6 +61,22 @@ const TESTS: &[(&str, Test)] = &[
     (OPERATORS, |b| Box::pin(runtime_operators::kinds(b))),
     (NAMES, |b| Box::pin(runtime_names::names(b))),
     (ELASTIC, |b| Box::pin(runtime_sizes::elastic(b))),
+];
+
+/// These tests share a control plane. Their label makes `tests/suites` run them in one process.
+const SHARED: &[(&str, Test)] = &[
+    ("runtime_causes::verdict_considers_all_members_and_nodes", |b| {
+        Box::pin(async move { shared_plane::with_client(&b, runtime_causes::causes).await })
+    }),
+    ("runtime_causes::notices_start_the_grace_period", |b| {
+        Box::pin(async move { shared_plane::with_client(&b, runtime_causes::notices).await })
+    }),
+    ("runtime_waits::waits_are_reported_and_limited", |b| {
+        Box::pin(async move { shared_plane::with_client(&b, runtime_waits::waits).await })
+    }),
+    ("runtime_jobs::independent_pods_finish_exactly_once", |b| {
+        Box::pin(async move { shared_plane::with_client(&b, runtime_jobs::independent).await })
+    }),
 ];
 
 /// These tests need the operators' modules in addition to the programs.
@@ -91,7 +104,7 @@ fn main() -> ExitCode {
         _ => None,
     };
     let binaries = binaries.and_then(Result::ok).map(Arc::new);
-    let trials = TESTS.iter().map(|(name, test)| {
+    let trial = |(name, test): &'static (&str, Test)| {
         let (mut binaries, mut lack) = (binaries.clone(), lack.clone());
         let missing = binaries
             .as_deref()
@@ -103,8 +116,11 @@ fn main() -> ExitCode {
             (binaries, lack) = (None, Some(missing.to_string()));
         }
         Trial::ignorable_test(*name, move || run(name, binaries, lack, *test))
-    });
-    libtest_mimic::run(&arguments, trials.collect()).exit_code()
+    };
+    let shared = SHARED.iter().map(|test| trial(test).with_kind("shared"));
+    let conclusion = libtest_mimic::run(&arguments, shared.chain(TESTS.iter().map(trial)).collect());
+    shared_plane::stop();
+    conclusion.exit_code()
 }
 
 fn run(name: &str, binaries: Option<Arc<Binaries>>, lack: Option<String>, test: Test) -> Result<Completion, Failed> {

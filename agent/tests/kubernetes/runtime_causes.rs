@@ -1,6 +1,5 @@
 //! Failures whose cause shows only after a surviving member has exited, and notices of shutdowns.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
@@ -12,11 +11,11 @@ use protocol::control::AttemptState;
 use protocol::errors::FailureClass;
 use protocol::incident::IncidentKind;
 use serde_json::json;
-use testbed::{Binaries, drivers_may_make_executors, make_namespace};
+use testbed::{drivers_may_make_executors, make_namespace};
 
 use super::gang::{Gang, trainer};
 use super::runtime_operators::spark;
-use super::runtime_world::{plane, until};
+use super::runtime_world::until;
 
 /// A time in which the agent would have reacted.
 const WHILE: Duration = Duration::from_secs(3);
@@ -32,10 +31,7 @@ pub async fn together<'a>(scenarios: impl IntoIterator<Item = Scenario<'a>>) -> 
 }
 
 // Covers: fault 29; invariant 26.
-pub async fn causes(binaries: Arc<Binaries>) -> anyhow::Result<()> {
-    let dir = tempfile::tempdir()?;
-    let plane = plane(&binaries, dir.path(), 0).await?;
-    let client = &plane.client();
+pub async fn causes(client: &Client) -> anyhow::Result<()> {
     let scenarios: [Scenario<'_>; 9] = [
         ("plain failure", Box::pin(a_plain_failure_waits_only_for_kubelets(client))),
         ("own deletions", Box::pin(the_next_agent_takes_no_deletion_for_the_cause(client))),
@@ -47,9 +43,7 @@ pub async fn causes(binaries: Arc<Binaries>) -> anyhow::Result<()> {
         ("limit", Box::pin(the_verdict_stands_after_its_limit(client))),
         ("Spark", Box::pin(a_driver_fails_for_its_executor(client))),
     ];
-    together(scenarios).await?;
-    plane.stop();
-    Ok(())
+    together(scenarios).await
 }
 
 /// Lets the member on the first node exit, and waits until the other one is being ended.
@@ -192,10 +186,7 @@ enum Signal {
 }
 
 // Covers: fault 30.
-pub async fn notices(binaries: Arc<Binaries>) -> anyhow::Result<()> {
-    let dir = tempfile::tempdir()?;
-    let plane = plane(&binaries, dir.path(), 0).await?;
-    let client = &plane.client();
+pub async fn notices(client: &Client) -> anyhow::Result<()> {
     let signals = [
         Signal::Taint("aws-node-termination-handler/spot-itn"),
         Signal::Taint("cloud.google.com/impending-node-termination"),
@@ -209,7 +200,6 @@ pub async fn notices(binaries: Arc<Binaries>) -> anyhow::Result<()> {
     for (gang, signal) in gangs.iter_mut().zip(signals) {
         save_and_end(gang, signal).await.with_context(|| format!("{signal:?}"))?;
     }
-    plane.stop();
     Ok(())
 }
 

@@ -1,7 +1,5 @@
 //! Independent Jobs under the real Job controller: replacements, returned members, and progress around a stop.
 
-use std::sync::Arc;
-
 use agent::cluster::JobUpdate;
 use agent::runtime::Runtime;
 use anyhow::{Context, ensure};
@@ -12,26 +10,21 @@ use protocol::control::AttemptState;
 use protocol::errors::FailureClass;
 use protocol::progress::JobVerdict;
 use serde_json::{Value, from_value, json};
-use testbed::Binaries;
 
 use super::gang::{Gang, status, trainer};
-use super::runtime_world::{plane, until};
+use super::runtime_world::until;
 
 /// The controller's back-off counts from a pod's end, so it replaces pods with this time at once.
 const LONG_AGO: &str = "2020-01-01T00:00:00Z";
 
-pub async fn independent(binaries: Arc<Binaries>) -> anyhow::Result<()> {
-    let dir = tempfile::tempdir()?;
-    let plane = plane(&binaries, dir.path(), 0).await?;
-    let client = plane.client();
+pub async fn independent(client: &Client) -> anyhow::Result<()> {
     tokio::try_join!(
-        async { Box::pin(sweep_survives_eviction_bad_index_and_takeover(&client)).await.context("sweep") },
-        async { Box::pin(exit_on_sigterm_is_no_success(&client)).await.context("stop") },
-        async { Box::pin(replacement_waits_for_proof(&client)).await.context("lost node") },
-        async { Box::pin(deleted_pod_uses_no_budget(&client)).await.context("deletion") },
-        async { Box::pin(finished_rank_is_reported_and_kept(&client)).await.context("ranks") },
+        async { Box::pin(sweep_survives_eviction_bad_index_and_takeover(client)).await.context("sweep") },
+        async { Box::pin(exit_on_sigterm_is_no_success(client)).await.context("stop") },
+        async { Box::pin(replacement_waits_for_proof(client)).await.context("lost node") },
+        async { Box::pin(deleted_pod_uses_no_budget(client)).await.context("deletion") },
+        async { Box::pin(finished_rank_is_reported_and_kept(client)).await.context("ranks") },
     )?;
-    plane.stop();
     Ok(())
 }
 

@@ -22,10 +22,7 @@ use super::runtime_world::{plane, until};
 const LIMIT: Duration = Duration::from_secs(5);
 
 // Covers: fault 31.
-pub async fn waits(binaries: Arc<Binaries>) -> anyhow::Result<()> {
-    let dir = tempfile::tempdir()?;
-    let plane = plane(&binaries, dir.path(), 0).await?;
-    let client = &plane.client();
+pub async fn waits(client: &Client) -> anyhow::Result<()> {
     let scenarios: [Scenario<'_>; 7] = [
         ("sandbox", Box::pin(a_node_creates_no_sandbox(client))),
         ("slow start", Box::pin(a_slow_start_is_no_failure(client))),
@@ -35,9 +32,7 @@ pub async fn waits(binaries: Arc<Binaries>) -> anyhow::Result<()> {
         ("crash loop", Box::pin(a_container_crashes_later(client))),
         ("silent node", Box::pin(a_gang_hangs_on_a_lost_node(client))),
     ];
-    together(scenarios).await?;
-    plane.stop();
-    Ok(())
+    together(scenarios).await
 }
 
 /// The test plays KubeRay.

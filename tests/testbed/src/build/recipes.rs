@@ -121,8 +121,13 @@ static KUBERNETES: Module = module!(
 impl Module {
     /// Returns the arguments of `go build` before `-o`.
     pub(super) fn flags(&self) -> Vec<&'static str> {
-        // Without debug information, which the linker would drop anyway.
-        vec!["-mod=readonly", "-trimpath", "-buildvcs=false", "-gcflags=all=-dwarf=0", "-ldflags", self.linker]
+        // Without debug information, which the linker would drop anyway. Inlining takes a third of a build, and pays
+        // only in the programs that every request passes through.
+        let compiler = match self.name {
+            "etcd" | "kubernetes" => "-gcflags=all=-dwarf=0",
+            _ => "-gcflags=all=-dwarf=0 -l",
+        };
+        vec!["-mod=readonly", "-trimpath", "-buildvcs=false", compiler, "-ldflags", self.linker]
     }
 
     /// Returns the environment variables for the build.

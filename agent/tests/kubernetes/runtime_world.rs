@@ -236,13 +236,14 @@ pub fn made(plane: &ControlPlane, resource: &str, namespace: &str) -> anyhow::Re
 pub async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> anyhow::Result<Option<T>>) -> anyhow::Result<T> {
     let began = Instant::now();
     loop {
+        let looked_at = Instant::now();
         if let Some(found) = look().await? {
             return Ok(found);
         }
         if began.elapsed() > PATIENCE {
             bail!("{what}: not within {} s", PATIENCE.as_secs());
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(testbed::pause_after(looked_at.elapsed(), LOOK)).await;
     }
 }
 

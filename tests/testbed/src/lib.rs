@@ -18,6 +18,7 @@ pub mod fake;
 mod folders;
 pub mod images;
 pub mod node;
+mod polling;
 pub mod process;
 
 pub use build::{Binaries, BuildError, Tool};
@@ -27,3 +28,4 @@ pub use control_plane::{Component, ControlPlane, Operator, Settings, StartError,
 pub use fake::{FakeNodes, NodeShape};
 pub use images::{Image, ImageError, Images};
 pub use node::{MissingPrerequisite, NodeError, NodeSettings};
+pub use polling::pause_after;

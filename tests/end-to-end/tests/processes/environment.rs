@@ -229,12 +229,13 @@ pub fn wait_for<T>(
 ) -> anyhow::Result<T> {
     let began = Instant::now();
     loop {
+        let looked_at = Instant::now();
         if let Some(found) = look().with_context(|| format!("waiting for {what}"))? {
             return Ok(found);
         }
         if began.elapsed() > within {
             bail!("{what}: not within {} s", within.as_secs());
         }
-        std::thread::sleep(POLL_INTERVAL);
+        std::thread::sleep(testbed::pause_after(looked_at.elapsed(), POLL_INTERVAL));
     }
 }

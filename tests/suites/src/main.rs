@@ -1,64 +1,85 @@
-//! Runs all test programs of a build, and lists the slowest tests at the end.
+//! Runs the tests of one tier, and lists the slowest at the end.
 //!
 //! Its input is the output of `cargo test --no-run --message-format=json`. Cargo would run the
-//! programs one after the other, once all are built. Since tests on real processes mostly wait, they
-//! run in parallel lanes here, and begin during the build. CPU-bound tests run in another lane
-//! with the lowest priority. `--quick` selects the short tests.
+//! programs one after the other. Here as many tests run at once as the CPU allows, and those that
+//! only compute get the remaining CPU time. `--quick` and `--system` select the tier.
 
-mod lanes;
+mod admission;
+mod classes;
+mod cpu;
+mod jobs;
 mod output;
-mod program;
+mod process;
 mod report;
 
-use std::collections::BTreeMap;
 use std::process::ExitCode;
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::thread;
+use std::sync::mpsc::{Sender, channel};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
 
-use lanes::Lane;
-use program::Program;
+use admission::{Machine, Running};
+use classes::{Load, Tier};
+use jobs::{Job, Selection};
 use report::{Report, ReportEvent};
 
+/// The time between two checks whether another test may start.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A job that was started.
+struct Started {
+    load: Load,
+    at: Instant,
+    thread: JoinHandle<()>,
+}
+
 fn main() -> anyhow::Result<ExitCode> {
-    let quick_only = std::env::args().any(|argument| argument == "--quick");
+    let tiers: &[Tier] = match std::env::args().nth(1).as_deref() {
+        None => &[Tier::Quick, Tier::Standard],
+        Some("--quick") => &[Tier::Quick],
+        Some("--system") => &[Tier::System],
+        Some(other) => anyhow::bail!("unknown argument {other:?}: write --quick, --system or nothing"),
+    };
+    let mut jobs = jobs::of_build(std::io::stdin().lock())?;
+    jobs.retain(|job| tiers.contains(&job.class.tier));
+    anyhow::ensure!(!jobs.is_empty(), "no test programs on standard input: run `tests/run`, which asks cargo for them");
     let (events, received) = channel();
     let report = thread::spawn(|| Report::of(received));
-    let mut lanes: BTreeMap<Lane, Sender<Program>> = BTreeMap::new();
-    let built = program::as_built(std::io::stdin().lock(), |program| {
-        let lane =
-            if quick_only { lanes::quick(&program.name, program.kind) } else { Some(lanes::complete(program.kind)) };
-        let Some(lane) = lane else { return };
-        let lane = lanes.entry(lane).or_insert_with(|| {
-            let (lane, programs) = channel();
-            let events = events.clone();
-            thread::spawn(move || run(programs, &events));
-            lane
-        });
-        // The lane takes programs until this sender is dropped.
-        let _ = lane.send(program);
-    });
-    if let Err(error) = &built {
-        eprintln!("--- {error:#}; no more programs are started than those that were built before");
-    }
-    anyhow::ensure!(
-        built.is_err() || !lanes.is_empty(),
-        "no test programs on standard input: run `tests/run`, which asks cargo for them"
-    );
-    drop((lanes, events));
+    run_all(jobs, events);
     let report = report.join().map_err(|_| anyhow::anyhow!("the report panicked"))?;
     print!("{report}");
-    built?;
     Ok(if report.is_good() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Runs programs one after the other, because each already has several threads.
-fn run(programs: Receiver<Program>, events: &Sender<ReportEvent>) {
-    for program in programs {
-        let ended = program.run(|line| {
-            if let Some(test) = output::test_duration(line) {
-                let _ = events.send(ReportEvent::Test { suite: program.name.clone(), test });
-            }
+/// Starts each job as soon as the machine admits it.
+fn run_all(mut waiting: Vec<Job>, events: Sender<ReportEvent>) {
+    let cores = thread::available_parallelism().map_or(1, usize::from);
+    let mut meter = cpu::Meter::default();
+    let mut started: Vec<Started> = vec![];
+    while !waiting.is_empty() {
+        started.retain(|job| !job.thread.is_finished());
+        let running: Vec<Running> =
+            started.iter().map(|job| Running { load: job.load, age: job.at.elapsed() }).collect();
+        let machine = Machine { cores, busy_percent: meter.busy_percent(), running: &running };
+        let Some(next) = waiting.iter().position(|job| machine.admits(job.class.load)) else {
+            thread::sleep(POLL_INTERVAL);
+            continue;
+        };
+        let job = waiting.remove(next);
+        let events = events.clone();
+        started.push(Started {
+            load: job.class.load,
+            at: Instant::now(),
+            thread: thread::spawn(move || run(job, &events)),
         });
-        let _ = events.send(ReportEvent::ProgramResult { suite: program.name, ended });
     }
+}
+
+fn run(job: Job, events: &Sender<ReportEvent>) {
+    let is_alone = matches!(job.selection, Selection::One(_));
+    let ended = process::run(&job, |line| {
+        if let Some(test) = output::test_duration(line) {
+            let _ = events.send(ReportEvent::Test { suite: job.program.name.clone(), test, is_alone });
+        }
+    });
+    let _ = events.send(ReportEvent::ProgramResult { suite: job.name(), ended });
 }

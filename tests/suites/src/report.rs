@@ -5,7 +5,7 @@ use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
 use crate::output::{self, TestDuration};
-use crate::program::ProgramResult;
+use crate::process::ProgramResult;
 
 /// Tests that take longer are printed when they end, to show progress.
 const LONG: Duration = Duration::from_secs(5);
@@ -14,8 +14,8 @@ const SLOWEST: usize = 10;
 
 /// An event for the report.
 pub enum ReportEvent {
-    /// A test has ended.
-    Test { suite: String, test: TestDuration },
+    /// A test has ended. If it is alone in its process, the result of that process follows at once.
+    Test { suite: String, test: TestDuration, is_alone: bool },
     /// A program has ended.
     ProgramResult { suite: String, ended: ProgramResult },
 }
@@ -36,9 +36,9 @@ impl Report {
         let mut report = Self::default();
         for event in events {
             match event {
-                ReportEvent::Test { suite, test } => {
+                ReportEvent::Test { suite, test, is_alone } => {
                     let name = format!("{suite}: {}", test.name);
-                    if test.took >= LONG {
+                    if test.took >= LONG && !is_alone {
                         println!("{} {name}", seconds(test.took));
                     }
                     report.tests.push((test.took, name));
@@ -50,7 +50,8 @@ impl Report {
     }
 
     fn add(&mut self, suite: String, ended: ProgramResult) {
-        let (took, passed) = (seconds(ended.took), ended.passed);
+        let took = format!("{} {} of CPU", seconds(ended.took), seconds(ended.cpu_time));
+        let passed = ended.passed;
         if ended.good {
             println!("{took} {suite}: {passed} passed");
             ended.ignored.iter().for_each(|line| println!("           {line}"));
@@ -76,11 +77,10 @@ impl fmt::Display for Report {
         for (took, name) in slowest.into_iter().take(SLOWEST) {
             writeln!(f, "{} {name}", seconds(*took))?;
         }
-        writeln!(f, "--- {} tests passed, {} ignored", self.passed, self.ignored)?;
         for (suite, failures) in &self.failed {
             writeln!(f, "--- FAILED: {suite}; its whole output is above\n{failures}")?;
         }
-        Ok(())
+        writeln!(f, "--- {} tests passed, {} ignored", self.passed, self.ignored)
     }
 }
 

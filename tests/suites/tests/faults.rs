@@ -80,11 +80,12 @@ fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// Returns the file that lists the tests of another one, for test programs with their own `main`:
-/// `x.rs` for `x/y.rs`.
+/// Returns the file that lists the tests of another one, for test programs with their own `main`.
 fn registrations(file: &Path) -> String {
     let mut folders = file.ancestors().skip(1).take(2);
-    folders.find_map(|folder| std::fs::read_to_string(folder.join("main.rs")).ok()).unwrap_or_default()
+    let list_in =
+        |folder: &Path| ["list.rs", "main.rs"].iter().find_map(|name| std::fs::read_to_string(folder.join(name)).ok());
+    folders.find_map(list_in).unwrap_or_default()
 }
 
 /// Adds the tests with markers in a file.

@@ -5,8 +5,14 @@ use crate::*;
 type Tests = &'static [(&'static str, Test)];
 
 /// The lists of tests that CI runs, each with the label by which `tests/suites` schedules it.
-pub const LABELLED: [(&str, Tests); 5] =
-    [("", STANDARD), ("heavy", HEAVY), ("system", SYSTEM), ("kubernetes", KUBERNETES), ("frameworks", FRAMEWORKS)];
+pub const LABELLED: [(&str, Tests); 6] = [
+    ("", STANDARD),
+    ("heavy", HEAVY),
+    ("system", SYSTEM),
+    ("timed", TIMED),
+    ("kubernetes", KUBERNETES),
+    ("frameworks", FRAMEWORKS),
+];
 
 /// Tests that need only the product, a shell and Python. `tests/run` runs them.
 const STANDARD: Tests = &[
@@ -132,9 +138,11 @@ const SYSTEM: Tests = &[
     ("chart::cloud_values_meet_requirements", chart::clouds::cloud_values_meet_requirements),
 ];
 
+/// Tests on Kubernetes with time limits that leave less than a second for delays.
+const TIMED: Tests = &[("leadership::workloads_run_once_across_agent_leader_changes", leadership::moves)];
+
 /// Tests that start a control plane of Kubernetes.
 const KUBERNETES: Tests = &[
-    ("leadership::workloads_run_once_across_agent_leader_changes", leadership::moves),
     ("cut::partition_moves_only_failover_workloads", cut::of_a_living_agent),
     ("readme::two_cluster_setup_works_as_documented", readme::as_written),
     ("parity::jobs_end_as_on_kubernetes", parity::jobs),

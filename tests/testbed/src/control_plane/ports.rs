@@ -3,9 +3,10 @@
 //! They are below the range from which the kernel assigns ports to clients (by default 32768 and
 //! above), so that a killed server finds its port free again.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::{Mutex, PoisonError};
 
 use super::settings::Component;
@@ -13,10 +14,9 @@ use super::settings::Component;
 const FIRST: u16 = 20_000;
 const LAST: u16 = 32_000;
 
-/// The ports that this process has assigned. A port that another process has assigned is detected
-/// once that listens on it. Until then, a start that finds its port taken is repeated with other
-/// ports.
-static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
+/// Sockets whose names reserve the ports that this process has handed out. Tests in other processes would otherwise
+/// take a port before its server has started, or while it is down. The kernel removes them when the process ends.
+static RESERVATIONS: Mutex<Vec<UnixDatagram>> = Mutex::new(Vec::new());
 
 /// The ports of one control plane.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,15 +76,18 @@ impl Ports {
 /// Returns a port on loopback that is free for TCP and UDP, and that this process hasn't assigned
 /// before.
 pub fn free_port() -> io::Result<u16> {
-    let mut given = GIVEN.lock().unwrap_or_else(PoisonError::into_inner);
     // Processes start their search at different ports, so that they rarely try the same ones.
     let span = LAST - FIRST;
     let begin = uuid::Uuid::new_v4().as_u128() % u128::from(span);
     for step in 0..span {
         let port = FIRST + ((begin + u128::from(step)) % u128::from(span)) as u16;
         let address = (Ipv4Addr::LOCALHOST, port);
-        if !given.contains(&port) && TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok() {
-            given.insert(port);
+        let name = SocketAddr::from_abstract_name(format!("tidewater-test-port-{port}"))?;
+        if let Ok(reservation) = UnixDatagram::bind_addr(&name)
+            && TcpListener::bind(address).is_ok()
+            && UdpSocket::bind(address).is_ok()
+        {
+            RESERVATIONS.lock().unwrap_or_else(PoisonError::into_inner).push(reservation);
             return Ok(port);
         }
     }
@@ -93,6 +96,8 @@ pub fn free_port() -> io::Result<u16> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     #[test]

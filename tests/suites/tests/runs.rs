@@ -16,6 +16,7 @@ fn program(folder: &Path, package: &str, target: &str, script: &str) -> String {
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).expect("executable");
     json!({
         "reason": "compiler-artifact",
+        "package_id": format!("path+file://{}#0.1.0", package.display()),
         "manifest_path": package.join("Cargo.toml"),
         "target": {"kind": ["test"], "name": target},
         "profile": {"test": true},
@@ -41,7 +42,7 @@ fn run_with(arguments: &[&str], messages: &[String]) -> (Output, String) {
 const GOOD: &str = "echo 'test result: ok. 2 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out'";
 
 #[test]
-fn lanes_run_concurrently_and_report_slowest_tests() {
+fn programs_run_concurrently_and_report_slowest_tests() {
     let dir = tempfile::tempdir().expect("a folder");
     // Each program ends only if the other one runs at the same time.
     let meet = |own: &str, other: &str| {
@@ -51,12 +52,12 @@ fn lanes_run_concurrently_and_report_slowest_tests() {
     let computes = format!("{}; echo 'test quick ... ok <0.001s>'; {GOOD}", meet("b", "a"));
     let messages = [
         json!({"reason": "build-script-executed"}).to_string(),
-        program(dir.path(), "tests", "browser", &waits),
+        program(dir.path(), "api", "all", &waits),
         program(dir.path(), "engine", "all", &computes),
     ];
     let (output, report) = run(&messages);
     assert!(output.status.success(), "{report}");
-    for expected in ["7.5 s tests/browser: slow::one", "test x ... ignored, no Go", "4 tests passed, 1 ignored"] {
+    for expected in ["7.5 s api/all: slow::one", "test x ... ignored, no Go", "4 tests passed, 1 ignored"] {
         assert!(report.contains(expected), "{expected:?} is not in {report}");
     }
     let slowest = report.split_once("--- the slowest tests").expect("told").1;
@@ -78,46 +79,52 @@ fn failed_program_fails_run_and_shows_output() {
 }
 
 #[test]
-fn waiting_lane_starts_during_build() {
+fn failed_build_starts_no_test() {
     let dir = tempfile::tempdir().expect("a folder");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_suites"));
-    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("runs");
-    let mut build = child.stdin.take().expect("piped");
-    let mut print = |message: &str| writeln!(build, "{message}").expect("written");
-    print(&program(dir.path(), "engine", "all", "touch ../computed"));
-    print(&program(dir.path(), "agent", "kubernetes", "touch ../unguarded"));
-    print(&program(dir.path(), "testbed", "kubernetes", "touch ../waited"));
-    let product = json!({"target": {"name": "tidewater"}, "profile": {"test": false}, "executable": "/tidewater"});
-    print(&product.to_string());
-    let began = std::time::Instant::now();
-    while !dir.path().join("waited").exists() {
-        assert!(began.elapsed().as_secs() < 20, "it does not start");
-        std::thread::sleep(std::time::Duration::from_millis(10));
-    }
-    assert!(!dir.path().join("computed").exists(), "the build needs the CPU");
-    assert!(!dir.path().join("unguarded").exists(), "the agent's tests need its guard");
-    print(&json!({"reason": "build-finished", "success": false}).to_string());
-    drop(build);
-    assert!(!child.wait().expect("ended").success());
+    let built = program(dir.path(), "engine", "all", "touch ../ran");
+    let (output, _) = run(&[built, json!({"reason": "build-finished", "success": false}).to_string()]);
+    assert!(!output.status.success() && !dir.path().join("ran").exists());
+}
+
+/// Returns a script that lists these tests, and writes the arguments of each run to the file `ran`.
+fn listing(tests: &str) -> String {
+    format!("[ \"$1\" = --list ] && printf '{tests}' && exit; echo \"$*\" >>../ran; {GOOD}")
 }
 
 #[test]
-fn ray_and_spark_tests_run_serially() {
+fn each_test_runs_in_exactly_one_tier() {
     let dir = tempfile::tempdir().expect("a folder");
-    let alone = format!(
-        "case $1 in --help) exit ;; --skip) ;; *) mkdir ../busy || exit 1; sleep 0.1; rmdir ../busy ;; esac; {GOOD}"
-    );
-    let programs = [("tests", "processes"), ("agent", "runtime_ray"), ("agent", "runtime_spark")];
-    let (output, report) = run(&programs.map(|(package, target)| program(dir.path(), package, target, &alone)));
-    assert!(output.status.success() && report.contains("22 tests passed"), "{report}");
+    let tests = "a: test\\n[heavy] b: test\\n[system] c: test\\n[kubernetes] d: test\\n[frameworks] e: test\\n";
+    let programs = [
+        program(dir.path(), "end-to-end", "processes", &listing(tests)),
+        program(dir.path(), "agent", "kubernetes", &listing("[shared] f: test\\ng: test\\n[shared] h: test\\n")),
+    ];
+    let ran = |arguments: &[&str]| {
+        std::fs::write(dir.path().join("ran"), "").expect("written");
+        assert!(run_with(arguments, &programs).0.status.success());
+        let lines = std::fs::read_to_string(dir.path().join("ran")).expect("read");
+        let mut runs: Vec<String> = lines.lines().map(|line| line.replace("--exact ", "")).collect();
+        runs.sort();
+        runs
+    };
+    assert_eq!(ran(&[]), ["a", "b"]);
+    assert_eq!(ran(&["--system"]), ["[shared]", "c", "d", "e", "g"]);
+}
+
+#[test]
+fn unknown_label_fails_the_run() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let (output, _) = run(&[program(dir.path(), "end-to-end", "processes", &listing("[other] a: test\\n"))]);
+    assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains("unknown label other"));
 }
 
 #[test]
 fn quick_run_omits_servers_and_simulations() {
     let dir = tempfile::tempdir().expect("a folder");
-    let programs = [("tests", "processes"), ("agent", "kubernetes"), ("tests", "simulation"), ("engine", "all")];
+    let programs = [("end-to-end", "processes"), ("agent", "kubernetes"), ("tests", "simulation"), ("engine", "all")];
+    let script = listing("a: test\\n");
     let (_, report) =
-        run_with(&["--quick"], &programs.map(|(package, target)| program(dir.path(), package, target, GOOD)));
+        run_with(&["--quick"], &programs.map(|(package, target)| program(dir.path(), package, target, &script)));
     assert!(report.contains("engine/all: 2 passed") && report.contains("--- 2 tests passed"), "{report}");
 }
 
@@ -125,9 +132,9 @@ fn quick_run_omits_servers_and_simulations() {
 fn tests_with_timers_keep_their_priority() {
     let dir = tempfile::tempdir().expect("a folder");
     let script = format!("nice >niceness; {GOOD}");
-    let programs = [("tests", "browser"), ("pod-guard", "pod"), ("engine", "all")];
+    let programs = [("api", "all"), ("pod-guard", "pod"), ("engine", "all")];
     run(&programs.map(|(package, target)| program(dir.path(), package, target, &script)));
     let niceness = |package| std::fs::read_to_string(dir.path().join(package).join("niceness")).expect("written");
-    assert_eq!(niceness("pod-guard"), niceness("tests"));
+    assert_eq!(niceness("pod-guard"), niceness("api"));
     assert_eq!(niceness("engine"), "19\n");
 }

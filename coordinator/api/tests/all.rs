@@ -37,3 +37,7 @@ mod api_upkeep;
 mod api_watch;
 mod api_watch_busy;
 mod api_workloads;
+
+/// The product's allocator. These tests would spend a tenth of their time in that of glibc.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -46,3 +46,7 @@ mod support;
 mod tasks;
 mod time_limits;
 mod topology;
+
+/// The product's allocator. These tests would spend a tenth of their time in that of glibc.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -44,9 +44,11 @@ fn main() -> anyhow::Result<ExitCode> {
     anyhow::ensure!(!jobs.is_empty(), "no test programs on standard input: run `tests/run`, which asks cargo for them");
     let (events, received) = channel();
     let report = thread::spawn(|| Report::of(received));
+    let count = jobs.len();
     run_all(jobs, events);
     let report = report.join().map_err(|_| anyhow::anyhow!("the report panicked"))?;
     print!("{report}");
+    anyhow::ensure!(report.results == count, "only {} of {count} test processes have a result", report.results);
     Ok(if report.is_good() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
@@ -76,10 +78,12 @@ fn run_all(mut waiting: Vec<Job>, events: Sender<ReportEvent>) {
 
 fn run(job: Job, events: &Sender<ReportEvent>) {
     let is_alone = matches!(job.selection, Selection::One(_));
-    let ended = process::run(&job, |line| {
+    let mut ended = process::run(&job, |line| {
         if let Some(test) = output::test_duration(line) {
             let _ = events.send(ReportEvent::Test { suite: job.program.name.clone(), test, is_alone });
         }
     });
+    // A filter that matches nothing must not count as a success.
+    ended.good &= matches!(job.selection, Selection::All) || ended.passed + ended.ignored.len() > 0;
     let _ = events.send(ReportEvent::ProgramResult { suite: job.name(), ended });
 }

@@ -23,6 +23,8 @@ pub enum ReportEvent {
 /// The result of all programs.
 #[derive(Default)]
 pub struct Report {
+    /// The number of jobs that have ended.
+    pub results: usize,
     passed: usize,
     ignored: usize,
     /// The failed programs, each with the start of its failure messages.
@@ -59,6 +61,7 @@ impl Report {
             println!("{took} {suite}: FAILED\n{}", ended.output);
             self.failed.push((suite, output::failures(&ended.output)));
         }
+        self.results += 1;
         self.passed += passed;
         self.ignored += ended.ignored.len();
     }

@@ -112,6 +112,14 @@ fn each_test_runs_in_exactly_one_tier() {
 }
 
 #[test]
+fn listed_test_that_does_not_run_fails_the_run() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let script = listing("a: test\\n").replace(GOOD, "echo 'test result: ok. 0 passed; 0 failed'");
+    let (output, report) = run(&[program(dir.path(), "end-to-end", "processes", &script)]);
+    assert!(!output.status.success() && report.contains("FAILED: end-to-end/processes a"), "{report}");
+}
+
+#[test]
 fn unknown_label_fails_the_run() {
     let dir = tempfile::tempdir().expect("a folder");
     let (output, _) = run(&[program(dir.path(), "end-to-end", "processes", &listing("[other] a: test\\n"))]);

@@ -15,7 +15,7 @@ pub fn with_targets(filter: &str) -> String {
     let mut directives: Vec<&str> = filter.split(',').filter(|directive| directive.starts_with("agent::")).collect();
     // Of two directives for one target the later one applies, and that must be the more specific one.
     directives.sort_by_key(|directive| module_of(directive).len());
-    let mut extended = filter.to_owned();
+    let mut added = String::new();
     for directive in directives {
         let module = module_of(directive);
         for (public, target) in TARGETS {
@@ -24,10 +24,10 @@ pub fn with_targets(filter: &str) -> String {
                 None if public.starts_with(module) => &directive[module.len()..],
                 None => continue,
             };
-            extended += &format!(",{target}{rest}");
+            added += &format!("{target}{rest},");
         }
     }
-    extended
+    added + filter
 }
 
 /// Returns the part of a directive before its span and its level.

@@ -16,7 +16,7 @@ pub fn has_worker_logs(spec: &WorkloadSpec) -> bool {
 /// Returns true if a log has the lines of several members, each behind its member's name. `worker` is the one whose
 /// log was requested.
 pub fn is_merged(spec: &WorkloadSpec, worker: Option<u32>, has_several_members: bool) -> bool {
-    worker.is_none() && !has_worker_logs(spec) && has_several_members
+    has_several_members && worker.is_none() && !has_worker_logs(spec)
 }
 
 /// Shortens a log that arrives in parts. Only its end is held in memory.

@@ -182,7 +182,7 @@ fn parse<T: DeserializeOwned>(format: BodyFormat, body: &[u8]) -> Result<T, ApiE
 }
 
 /// Parses workloads, which are submitted at high rates. Valid JSON has a parser of its own, which is
-/// several times as fast as the general one.
+/// faster than the general one.
 fn parse_workloads<T: DeserializeOwned>(format: BodyFormat, body: &[u8]) -> Result<T, ApiError> {
     if format == BodyFormat::Json
         && let Ok(value) = serde_json::from_slice(body)

@@ -121,7 +121,7 @@ static KUBERNETES: Module = module!(
 impl Module {
     /// Returns the arguments of `go build` before `-o`.
     pub(super) fn flags(&self) -> Vec<&'static str> {
-        // Without debug information, which the linker would drop anyway. Inlining takes a third of a build, and pays
+        // Without debug information, which the linker would drop anyway. Inlining slows a build, and pays
         // only in the programs that every request passes through.
         let compiler = match self.name {
             "etcd" | "kubernetes" => "-gcflags=all=-dwarf=0",

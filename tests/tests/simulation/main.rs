@@ -27,10 +27,6 @@ const SCHEDULE_SEEDS: u64 = 30;
 /// The variable with the first fresh seed. Without it, the date determines the seeds.
 const FIRST_FRESH_SEED: &str = "TIDEWATER_TEST_SEED";
 
-/// The product's allocator. These tests would spend a tenth of their time in that of glibc.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 fn jobs() -> usize {
     available_parallelism().map_or(1, usize::from)
 }

@@ -271,7 +271,14 @@ impl<'w> Federation<'w> {
             last = self.api.cluster_phase(name)?;
             Ok((last == phase).then_some(()))
         })
-        .with_context(|| format!("it is {last:?}"))
+        .with_context(|| format!("it is {last:?}\n{}", self.describe_processes()))
+    }
+
+    /// Returns the state and the last log lines of each coordinator and agent.
+    fn describe_processes(&self) -> String {
+        let coordinators = self.seats.iter().filter_map(|seat| seat.running.as_ref());
+        let agents = self.agents.iter().filter_map(|(_, agent)| agent.as_ref());
+        coordinators.chain(agents).map(Program::describe).collect()
     }
 
     /// Waits until this number of GPUs is free in all clusters together. A cluster can be ready

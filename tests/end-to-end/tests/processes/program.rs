@@ -130,6 +130,15 @@ impl Program {
         std::fs::read_to_string(&self.err).unwrap_or_default()
     }
 
+    /// Returns its state and its last log lines, for the message of a failure.
+    pub fn describe(&self) -> String {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid())).unwrap_or_default();
+        let state = status.lines().find_map(|line| line.strip_prefix("State:")).unwrap_or("gone").trim();
+        let log = self.err();
+        let lines: Vec<&str> = log.lines().collect();
+        format!("{} is {state}:\n{}\n", self.name, lines[lines.len().saturating_sub(10)..].join("\n"))
+    }
+
     /// Waits for a line on standard output with this beginning. Returns the rest of the line.
     pub fn line(&mut self, beginning: &str) -> anyhow::Result<String> {
         let what = format!("{}: a line {beginning:?}", self.name);

@@ -11,13 +11,13 @@ use crate::kubernetes::{GKE_ACCELERATOR, INSTANCE_TYPE};
 /// A rule that names the GPUs of all nodes with some labels.
 ///
 /// ```
-/// use protocol::sku::{ModelRule, Sku};
+/// use protocol_types::sku::{ModelRule, Sku};
 ///
 /// let labels = vec![("node.kubernetes.io/instance-type".to_owned(), "BM.GPU.H100.*".to_owned())];
 /// let own = [ModelRule { labels, model: Sku::parse("H100")?, gpus: Some(8) }];
 /// let node = [("node.kubernetes.io/instance-type".to_owned(), "BM.GPU.H100.8".to_owned())].into();
 /// assert_eq!(ModelRule::find(&own, &node), Some(&own[0]));
-/// # Ok::<(), protocol::sku::UnknownSku>(())
+/// # Ok::<(), protocol_types::sku::UnknownSku>(())
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ModelRule {

@@ -118,30 +118,10 @@ mod tests {
 
     #[test]
     fn yaml_errors_match_those_of_the_typed_parser() {
-        for text in [
-            "a:
-  b: [1, x]
-",
-            "a:
-  b: [1
-",
-            "a:
-  b: []
-  b: []
-",
-            "a:
-  &k b: []
-  c: [*k]
-",
-            "7",
-        ] {
+        for text in ["a:\n  b: [1, x]\n", "a:\n  b: [1\n", "a:\n  b: []\n  b: []\n", "a:\n  &k b: []\n  c: [*k]\n", "7"]
+        {
             let message = yaml::<Nested>(text.as_bytes()).expect_err("the text is invalid").to_string();
-            assert!(
-                message.ends_with(&format!(": {}", typed_message(text))),
-                "{message}
-{}",
-                typed_message(text)
-            );
+            assert!(message.ends_with(&format!(": {}", typed_message(text))), "{message}\n{}", typed_message(text));
         }
     }
 }

@@ -66,126 +66,123 @@ pub struct PreparedAgent {
 }
 
 /// Prepares an agent. If it may have replicas, it becomes a candidate for leadership.
-pub fn prepare(mut config: Config) -> BoxFuture<'static, Result<PreparedAgent, StartError>> {
+pub fn prepare(config: Config) -> BoxFuture<'static, Result<PreparedAgent, StartError>> {
     // A boxed future is compiled here, instead of in each crate that awaits it.
-    Box::pin(async move {
-        let identity = config.credentials.identity()?;
-        if identity != Identity::Cluster(config.cluster.name.clone()) {
-            return Err(StartError::OtherIdentity { cluster: config.cluster.name, identity });
+    Box::pin(prepare_agent(config))
+}
+
+async fn prepare_agent(mut config: Config) -> Result<PreparedAgent, StartError> {
+    let identity = config.credentials.identity()?;
+    if identity != Identity::Cluster(config.cluster.name.clone()) {
+        return Err(StartError::OtherIdentity { cluster: config.cluster.name, identity });
+    }
+    let (event_sender, events) = mpsc::channel(INBOX);
+    let tasks = TaskTracker::new();
+    let stop = CancellationToken::new();
+    let visitors = if config.kubernetes.is_some() { Visitors::Anybody } else { Visitors::Certified };
+    let listener = match config.listen_nodes.take() {
+        Some(socket) => Some(nodes::listen(socket, &config.credentials, visitors).map_err(|error| match error {
+            ListenError::Tls(error) => StartError::Tls(error),
+            ListenError::Socket(cause) => StartError::System { what: "QUIC socket for nodes", cause },
+        })?),
+        None => None,
+    };
+    let health = Health::new(&config.coordinators);
+    let connectors = connectors(&config, &health)?;
+    let refusing_nodes = stop.child_token();
+    let (policies, lacks_policies) = watch::channel(false);
+    if let Some(Kubernetes { access, mut settings, lease, nodes: tokens, listen_guards }) = config.kubernetes.take() {
+        settings.federation = FederationId::of(&config.credentials)?;
+        if let Some(autoscaling) = &mut config.cluster.autoscaling {
+            // As for real nodes, the planner need not know what all pods tolerate.
+            for group in &mut Arc::make_mut(autoscaling).groups {
+                group.taints.retain(|taint| !settings.tolerations.iter().any(|toleration| toleration.tolerates(taint)));
+            }
         }
-        let (told, events) = mpsc::channel(INBOX);
-        let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
-        let visitors = if config.kubernetes.is_some() { Visitors::Anybody } else { Visitors::Certified };
-        let listener = match config.listen_nodes.take() {
-            Some(socket) => {
-                Some(nodes::listen(socket, &config.credentials, visitors).map_err(|error| match error {
-                    ListenError::Tls(error) => StartError::Tls(error),
-                    ListenError::Socket(cause) => StartError::System { what: "QUIC socket for nodes", cause },
-                })?)
-            }
-            None => None,
+        settings.autoscaling.clone_from(&config.cluster.autoscaling);
+        let leadership = Leadership::stand(kube::connect(&access).await?, lease, settings.federation.clone())?;
+        let client = kube::connect_behind(&access, leadership.gate()).await?;
+        let cluster = &config.cluster.name;
+        let certificate =
+            CertificateRecord::new(client.clone(), &settings.own_namespace, cluster, &settings.federation);
+        let feed = kube::FeedSettings {
+            tolerations: settings.tolerations.clone(),
+            rules: settings.model_rules.clone(),
+            levels: settings.levels.clone(),
+            autoscaling: settings.autoscaling.clone(),
+            ownership: kube::Ownership { cluster: cluster.to_string(), federation: settings.federation.clone() },
         };
-        let health = Health::new(&config.coordinators);
-        let connectors = connectors(&config, &health)?;
-        let refusing_nodes = stop.child_token();
-        let (policies, lacks_policies) = watch::channel(false);
-        if let Some(Kubernetes { access, mut settings, lease, nodes: tokens, listen_guards }) = config.kubernetes.take()
-        {
-            settings.federation = FederationId::of(&config.credentials)?;
-            if let Some(autoscaling) = &mut config.cluster.autoscaling {
-                // As for real nodes, the planner need not know what all pods tolerate.
-                for group in &mut Arc::make_mut(autoscaling).groups {
-                    group
-                        .taints
-                        .retain(|taint| !settings.tolerations.iter().any(|toleration| toleration.tolerates(taint)));
-                }
-            }
-            settings.autoscaling.clone_from(&config.cluster.autoscaling);
-            let leadership = Leadership::stand(kube::connect(&access).await?, lease, settings.federation.clone())?;
-            let client = kube::connect_behind(&access, leadership.gate()).await?;
-            let (cluster, namespace) = (&config.cluster.name, settings.own_namespace.clone());
-            let certificate = CertificateRecord::new(client.clone(), &namespace, cluster, &settings.federation);
-            let feed = kube::FeedSettings {
-                tolerations: settings.tolerations.clone(),
-                rules: settings.model_rules.clone(),
-                levels: settings.levels.clone(),
-                autoscaling: settings.autoscaling.clone(),
-                ownership: kube::Ownership { cluster: cluster.to_string(), federation: settings.federation.clone() },
-            };
-            let (published, facts) = watch::channel(kube::Facts::default());
-            let code = match &settings.log_folder {
-                Some(logs) => logs.with_file_name(CODE_FOLDER),
-                None => config.cache_dir.join(CODE_FOLDER).join(cluster.as_str()),
-            };
-            let runtime = AnyRuntime::Kubernetes(KubernetesRuntime::new(client.clone(), settings, told));
-            runtime.set_code_cache(code_cache(code, &connectors, &config)?);
-            let ((said, capacity), (tell, told)) = (mpsc::channel(KUBERNETES_INBOX), watch::channel(false));
-            let reviewer = listener.is_some().then(|| Arc::new(Reviewer::new(client.clone(), tokens)));
-            tasks.spawn(stop.clone().run_until_cancelled_owned(kube::policies::follow(client.clone(), policies)));
-            tasks.spawn(kube::run_with_facts(client, feed, said, published, told, stop.clone()));
-            if let Some(endpoint) = &listener {
-                tasks.spawn(nodes::refuse_all(endpoint.clone(), refusing_nodes.clone()));
-            }
-            let standing_by = (!connectors.is_empty()).then(|| {
-                let record = Some(certificate.clone());
-                let certificates = Certificates::new(config.credentials.clone(), record, TokenIssuers::default());
-                let until = stop.child_token();
-                tasks.spawn(
-                    until.clone().run_until_cancelled_owned(connector::stand_by(connectors.clone(), certificates)),
-                );
-                until.drop_guard()
-            });
-            let (capacity, leadership) = (Some((capacity, tell)), Some(leadership));
-            return Ok(PreparedAgent {
-                config,
-                runtime,
-                events,
-                capacity,
-                facts: Some(facts),
-                leadership,
-                listener,
-                reviewer,
-                certificate: Some(certificate),
-                lacks_policies,
-                listen_guards,
-                connectors,
-                standing_by,
-                health,
-                refusing_nodes,
-                tasks,
-                stop,
-            });
+        let (published, facts) = watch::channel(kube::Facts::default());
+        let code = match &settings.log_folder {
+            Some(logs) => logs.with_file_name(CODE_FOLDER),
+            None => config.cache_dir.join(CODE_FOLDER).join(cluster.as_str()),
+        };
+        let runtime = AnyRuntime::Kubernetes(KubernetesRuntime::new(client.clone(), settings, event_sender));
+        runtime.set_code_cache(code_cache(code, &connectors, &config)?);
+        let (capacity_sender, capacity) = mpsc::channel(KUBERNETES_INBOX);
+        let (start_updates, updates_started) = watch::channel(false);
+        let reviewer = listener.is_some().then(|| Arc::new(Reviewer::new(client.clone(), tokens)));
+        tasks.spawn(stop.clone().run_until_cancelled_owned(kube::policies::follow(client.clone(), policies)));
+        tasks.spawn(kube::run_with_facts(client, feed, capacity_sender, published, updates_started, stop.clone()));
+        if let Some(endpoint) = &listener {
+            tasks.spawn(nodes::refuse_all(endpoint.clone(), refusing_nodes.clone()));
         }
-        let process = ProcessConfig {
-            data_dir: config.data_dir.clone(),
-            cache_dir: config.cache_dir.clone(),
-            runtime_dir: config.runtime_dir.clone(),
-            guard: config.guard.clone(),
-            cluster: config.cluster.name.clone(),
-            log_retention: LOG_RETENTION,
-            users: config.job_users,
-        };
-        let runtime = AnyRuntime::Process(ProcessRuntime::new(process, told)?);
-        runtime.set_code_cache(code_cache(config.data_dir.join(CODE_FOLDER), &connectors, &config)?);
-        Ok(PreparedAgent {
+        let standing_by = (!connectors.is_empty()).then(|| {
+            let record = Some(certificate.clone());
+            let certificates = Certificates::new(config.credentials.clone(), record, TokenIssuers::default());
+            let until = stop.child_token();
+            tasks.spawn(until.clone().run_until_cancelled_owned(connector::stand_by(connectors.clone(), certificates)));
+            until.drop_guard()
+        });
+        return Ok(PreparedAgent {
             config,
             runtime,
             events,
-            capacity: None,
-            facts: None,
-            leadership: None,
+            capacity: Some((capacity, start_updates)),
+            facts: Some(facts),
+            leadership: Some(leadership),
             listener,
-            reviewer: None,
-            certificate: None,
+            reviewer,
+            certificate: Some(certificate),
             lacks_policies,
-            listen_guards: None,
+            listen_guards,
             connectors,
-            standing_by: None,
+            standing_by,
             health,
             refusing_nodes,
             tasks,
             stop,
-        })
+        });
+    }
+    let process = ProcessConfig {
+        data_dir: config.data_dir.clone(),
+        cache_dir: config.cache_dir.clone(),
+        runtime_dir: config.runtime_dir.clone(),
+        guard: config.guard.clone(),
+        cluster: config.cluster.name.clone(),
+        log_retention: LOG_RETENTION,
+        users: config.job_users,
+    };
+    let runtime = AnyRuntime::Process(ProcessRuntime::new(process, event_sender)?);
+    runtime.set_code_cache(code_cache(config.data_dir.join(CODE_FOLDER), &connectors, &config)?);
+    Ok(PreparedAgent {
+        config,
+        runtime,
+        events,
+        capacity: None,
+        facts: None,
+        leadership: None,
+        listener,
+        reviewer: None,
+        certificate: None,
+        lacks_policies,
+        listen_guards: None,
+        connectors,
+        standing_by: None,
+        health,
+        refusing_nodes,
+        tasks,
+        stop,
     })
 }
 
@@ -244,25 +241,27 @@ impl PreparedAgent {
 
     /// Starts the agent once it is the leader. Running attempts are recovered first. If the start
     /// fails, the leadership is released.
-    pub fn start(mut self) -> BoxFuture<'static, Result<Running, StartError>> {
+    pub fn start(self) -> BoxFuture<'static, Result<Running, StartError>> {
         // A boxed future is compiled here, instead of in each crate that awaits it.
-        Box::pin(async move {
-            let mut leadership = self.leadership.take();
-            let leading_term = match &mut leadership {
-                Some(leadership) => Some(leadership.leads().await?),
-                None => None,
-            };
-            let terms = leadership.as_ref().map(Leadership::terms);
-            self.refusing_nodes.cancel();
-            match Box::pin(start_prepared(self, leading_term, terms)).await {
-                Ok(running) => Ok(Running { leadership, ..running }),
-                Err(error) => {
-                    if let Some(leadership) = leadership {
-                        leadership.release().await;
-                    }
-                    Err(error)
+        Box::pin(self.start_as_leader())
+    }
+
+    async fn start_as_leader(mut self) -> Result<Running, StartError> {
+        let mut leadership = self.leadership.take();
+        let leading_term = match &mut leadership {
+            Some(leadership) => Some(leadership.leads().await?),
+            None => None,
+        };
+        let terms = leadership.as_ref().map(Leadership::terms);
+        self.refusing_nodes.cancel();
+        match Box::pin(start_prepared(self, leading_term, terms)).await {
+            Ok(running) => Ok(Running { leadership, ..running }),
+            Err(error) => {
+                if let Some(leadership) = leadership {
+                    leadership.release().await;
                 }
+                Err(error)
             }
-        })
+        }
     }
 }

@@ -132,92 +132,95 @@ pub struct Running {
 /// Starts a coordinator. Returns once it listens; there may be no leader yet.
 pub fn start(config: Config) -> BoxFuture<'static, Result<Running, StartError>> {
     // A boxed future is compiled here, instead of in each crate that awaits it.
-    Box::pin(async move {
-        let system = |what| move |cause| StartError::System { what, cause };
-        let identity = config.credentials.identity()?;
-        if identity != Identity::Replica(config.id) {
-            return Err(StartError::OtherIdentity { id: config.id, identity });
-        }
-        let store = Store::open_dir(&config.data_dir, config.id)?;
-        let mut voters: Vec<ReplicaId> = config.peers.keys().copied().chain([config.id]).collect();
-        voters.sort_unstable();
-        let driver_config = DriverConfig::new(config.id, voters.clone());
-        let tick_ms = driver_config.tick_ms;
-        let driver = Driver::open(driver_config, store)?;
-        let boot = uuid::Uuid::new_v4().as_u64_pair().0;
-        let settings = Settings { storage_limits: config.storage_limits, ..Settings::new(config.id, boot) };
-        #[cfg(feature = "planted")]
-        let settings = Settings {
-            release: played_release(settings.release),
-            reclaim_after_ms: test_reclaim_delay().unwrap_or(settings.reclaim_after_ms),
-            ..settings
-        };
-        let archive_reader = driver.store().archive_reader();
-        let mut replica = Replica::open(settings, driver)?;
-        replica.set_event_listener(event_log::start(config.id).map_err(system("the event log's thread"))?);
+    Box::pin(async move { start_replica(config) })
+}
 
-        let quic = config.quic.local_addr().map_err(system("QUIC socket"))?;
-        let endpoint = Endpoint::new(
-            endpoint_config(&config.credentials),
-            Some(server_config(&config.credentials, COORDINATOR_ALPNS)?),
-            config.quic,
-            Arc::new(TokioRuntime),
-        )
-        .map_err(system("QUIC socket"))?;
+fn start_replica(config: Config) -> Result<Running, StartError> {
+    let system = |what| move |cause| StartError::System { what, cause };
+    let identity = config.credentials.identity()?;
+    if identity != Identity::Replica(config.id) {
+        return Err(StartError::OtherIdentity { id: config.id, identity });
+    }
+    let store = Store::open_dir(&config.data_dir, config.id)?;
+    let mut voters: Vec<ReplicaId> = config.peers.keys().copied().chain([config.id]).collect();
+    voters.sort_unstable();
+    let driver_config = DriverConfig::new(config.id, voters.clone());
+    let tick_ms = driver_config.tick_ms;
+    let driver = Driver::open(driver_config, store)?;
+    let boot = uuid::Uuid::new_v4().as_u64_pair().0;
+    let settings = Settings { storage_limits: config.storage_limits, ..Settings::new(config.id, boot) };
+    #[cfg(feature = "planted")]
+    let settings = Settings {
+        release: played_release(settings.release),
+        reclaim_after_ms: test_reclaim_delay().unwrap_or(settings.reclaim_after_ms),
+        ..settings
+    };
+    let archive_reader = driver.store().archive_reader();
+    let mut replica = Replica::open(settings, driver)?;
+    replica.set_event_listener(event_log::start(config.id).map_err(system("the event log's thread"))?);
 
-        let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
-        let (inbox, events) = mpsc::channel(INBOX_CAPACITY);
-        let (revocations, revoked) = watch::channel(replica.state().revocations.clone());
-        let installation = Installation {
-            issuer_expires: config.issuer.as_ref().map(RenewalIssuer::expires),
-            storage_limits: config.storage_limits,
-            data_dir: config.data_dir.clone(),
-        };
-        let certificates = Certificates::new(config.credentials.clone(), config.issuer, revoked);
-        let (handle, requests, changes) = Handle::new(archive_reader);
-        replica.event_counts = handle.event_counts().clone();
-        let issuer = match &config.workload_issuer {
-            Some(url) => Some(Issuer::open(url.clone(), config.id, &config.data_dir, handle.clone())?),
-            None => None,
-        };
-        let code_config = client_config(&config.credentials, CODE_ALPN)?;
-        let code_links = config.peers.iter().map(|(replica, address)| CodeLink {
-            endpoint: endpoint.clone(),
-            config: code_config.clone(),
-            replica: *replica,
-            address: address.clone(),
-        });
-        let code = CodeStore::open(config.code, &config.data_dir, handle.clone(), code_links.collect())?;
-        let peer_config = client_config(&config.credentials, PEER_ALPN)?;
-        let peers = PeerLinks::start(&endpoint, &peer_config, &config.peers, &inbox, &certificates, &tasks, &stop);
-        let spawner = tokio::runtime::Handle::current();
-        let core = core::Core::new(replica, events, requests, changes, peers, spawner, stop.clone());
-        let thread = core.start(config.id, tick_ms).map_err(system("the core's thread"))?;
-        match &issuer {
-            Some(issuer) => drop(tasks.spawn(workload_tokens::maintain_key(issuer.clone(), stop.clone()))),
-            None => drop(tasks.spawn(workload_tokens::remove_key(config.id, handle.clone(), stop.clone()))),
-        }
-        let voters = voters.into_iter().collect();
-        tasks.spawn(stop.clone().run_until_cancelled_owned(retention::enforce(handle.clone(), config.storage_limits)));
-        tasks.spawn(follow_revocations(handle.clone(), revocations, stop.clone()));
-        tasks.spawn(certificates.clone().keep_own(inbox.clone(), stop.clone()));
-        tasks.spawn(stop.clone().run_until_cancelled_owned(Box::pin(code.clone().maintain())));
-        let services = Services { issuer, code: Some(code.clone()) };
-        tasks.spawn(accept(endpoint.clone(), voters, inbox, services, certificates, tasks.clone(), stop.clone()));
-        tracing::info!(id = %config.id, %quic, "coordinator started");
-        let workload_issuer = config.workload_issuer;
-        Ok(Running {
-            id: config.id,
-            handle,
-            quic,
-            workload_issuer,
-            installation,
-            code,
-            endpoint,
-            stop,
-            tasks,
-            thread: Some(thread),
-        })
+    let quic = config.quic.local_addr().map_err(system("QUIC socket"))?;
+    let endpoint = Endpoint::new(
+        endpoint_config(&config.credentials),
+        Some(server_config(&config.credentials, COORDINATOR_ALPNS)?),
+        config.quic,
+        Arc::new(TokioRuntime),
+    )
+    .map_err(system("QUIC socket"))?;
+
+    let tasks = TaskTracker::new();
+    let stop = CancellationToken::new();
+    let (inbox, events) = mpsc::channel(INBOX_CAPACITY);
+    let (revocations, revoked) = watch::channel(replica.state().revocations.clone());
+    let installation = Installation {
+        issuer_expires: config.issuer.as_ref().map(RenewalIssuer::expires),
+        storage_limits: config.storage_limits,
+        data_dir: config.data_dir.clone(),
+    };
+    let certificates = Certificates::new(config.credentials.clone(), config.issuer, revoked);
+    let (handle, requests, changes) = Handle::new(archive_reader);
+    replica.event_counts = handle.event_counts().clone();
+    let issuer = match &config.workload_issuer {
+        Some(url) => Some(Issuer::open(url.clone(), config.id, &config.data_dir, handle.clone())?),
+        None => None,
+    };
+    let code_config = client_config(&config.credentials, CODE_ALPN)?;
+    let code_links = config.peers.iter().map(|(replica, address)| CodeLink {
+        endpoint: endpoint.clone(),
+        config: code_config.clone(),
+        replica: *replica,
+        address: address.clone(),
+    });
+    let code = CodeStore::open(config.code, &config.data_dir, handle.clone(), code_links.collect())?;
+    let peer_config = client_config(&config.credentials, PEER_ALPN)?;
+    let peers = PeerLinks::start(&endpoint, &peer_config, &config.peers, &inbox, &certificates, &tasks, &stop);
+    let spawner = tokio::runtime::Handle::current();
+    let core = core::Core::new(replica, events, requests, changes, peers, spawner, stop.clone());
+    let thread = core.start(config.id, tick_ms).map_err(system("the core's thread"))?;
+    match &issuer {
+        Some(issuer) => drop(tasks.spawn(workload_tokens::maintain_key(issuer.clone(), stop.clone()))),
+        None => drop(tasks.spawn(workload_tokens::remove_key(config.id, handle.clone(), stop.clone()))),
+    }
+    let voters = voters.into_iter().collect();
+    tasks.spawn(stop.clone().run_until_cancelled_owned(retention::enforce(handle.clone(), config.storage_limits)));
+    tasks.spawn(follow_revocations(handle.clone(), revocations, stop.clone()));
+    tasks.spawn(certificates.clone().keep_own(inbox.clone(), stop.clone()));
+    tasks.spawn(stop.clone().run_until_cancelled_owned(Box::pin(code.clone().maintain())));
+    let services = Services { issuer, code: Some(code.clone()) };
+    tasks.spawn(accept(endpoint.clone(), voters, inbox, services, certificates, tasks.clone(), stop.clone()));
+    tracing::info!(id = %config.id, %quic, "coordinator started");
+    let workload_issuer = config.workload_issuer;
+    Ok(Running {
+        id: config.id,
+        handle,
+        quic,
+        workload_issuer,
+        installation,
+        code,
+        endpoint,
+        stop,
+        tasks,
+        thread: Some(thread),
     })
 }
 

@@ -78,36 +78,44 @@ pub fn serve(
     stop: CancellationToken,
 ) -> BoxFuture<'static, std::io::Result<()>> {
     // A boxed future is compiled here, instead of in each crate that awaits it.
-    Box::pin(async move {
-        set_options(&listener)?;
-        // Many clients connect at once after a failover, and each that finds the backlog full waits for a second.
-        rustix::net::listen(&listener, i32::try_from(limits.all).unwrap_or(i32::MAX))?;
-        let (slots, clients, connections) =
-            (Arc::new(Semaphore::new(limits.all)), Arc::<Clients>::default(), TaskTracker::new());
-        while let Some(slot) = stop.run_until_cancelled(slots.clone().acquire_owned()).await {
-            let slot = slot.expect("the semaphore is never closed");
-            let Some(accepted) = stop.run_until_cancelled(listener.accept()).await else { break };
-            let (socket, address) = match accepted {
-                Ok(accepted) => accepted,
-                Err(error) => {
-                    tracing::warn!(%error, "can't accept an HTTP connection");
-                    tokio::time::sleep(PAUSE).await;
-                    continue;
-                }
-            };
-            let Some(place) = clients.admit(address, limits.per_address) else {
-                tracing::debug!(%address, "closed an HTTP connection: there are too many from this address");
+    Box::pin(accept_connections(listener, tls, router, limits, stop))
+}
+
+async fn accept_connections(
+    listener: TcpListener,
+    tls: Option<Arc<ServerTls>>,
+    router: Router,
+    limits: ConnectionLimits,
+    stop: CancellationToken,
+) -> std::io::Result<()> {
+    set_options(&listener)?;
+    // Many clients connect at once after a failover, and each that finds the backlog full waits for a second.
+    rustix::net::listen(&listener, i32::try_from(limits.all).unwrap_or(i32::MAX))?;
+    let slots = Arc::new(Semaphore::new(limits.all));
+    let clients = Arc::<Clients>::default();
+    let connections = TaskTracker::new();
+    while let Some(slot) = stop.run_until_cancelled(slots.clone().acquire_owned()).await {
+        let slot = slot.expect("the semaphore is never closed");
+        let Some(accepted) = stop.run_until_cancelled(listener.accept()).await else { break };
+        let (socket, address) = match accepted {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                tracing::warn!(%error, "can't accept an HTTP connection");
+                tokio::time::sleep(PAUSE).await;
                 continue;
-            };
-            let (router, stop) = (router.clone(), stop.clone());
-            connections.spawn(handle(socket, tls.clone(), router, limits.idle, stop, (slot, place)));
-        }
-        drop(listener);
-        connections.close();
-        // A client that keeps its connection busy must not keep the process alive.
-        let _ = tokio::time::timeout(GRACE, connections.wait()).await;
-        Ok(())
-    })
+            }
+        };
+        let Some(place) = clients.admit(address, limits.per_address) else {
+            tracing::debug!(%address, "closed an HTTP connection: there are too many from this address");
+            continue;
+        };
+        connections.spawn(handle(socket, tls.clone(), router.clone(), limits.idle, stop.clone(), (slot, place)));
+    }
+    drop(listener);
+    connections.close();
+    // A client that keeps its connection busy must not keep the process alive.
+    let _ = tokio::time::timeout(GRACE, connections.wait()).await;
+    Ok(())
 }
 
 async fn handle(

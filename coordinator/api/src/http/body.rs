@@ -170,6 +170,11 @@ pub(crate) struct CheckedList<'a> {
 
 impl CheckedList<'_> {
     pub fn parse<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
+        parse(self.format, self.bytes)
+    }
+
+    /// Does the same faster, at the cost of compiling a second parser for `T`.
+    pub fn parse_workloads<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
         parse_workloads(self.format, self.bytes)
     }
 }

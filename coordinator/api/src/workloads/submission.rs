@@ -96,7 +96,7 @@ fn read_any(body: &RequestBody, context: Context<'_>, single_error: Option<ApiEr
     if needs_text_warnings(body) {
         return read_as_file(checked.bytes, context);
     }
-    let list_error = match checked.parse::<List>() {
+    let list_error = match checked.parse_workloads::<List>() {
         Ok(List { kind, mut items, .. }) if LISTS.contains(&kind.as_str()) => {
             reread_yaml(body, &mut items);
             return Ok(Submitted::List(items.into_iter().map(Entry::from).collect()));

@@ -9,8 +9,10 @@ use crate::classes::{Load, SHARED};
 use crate::jobs::{Job, Selection};
 use crate::{cpu, output};
 
-/// The interval at which a silent program is checked for its end.
+/// The interval at which a program is checked for its end.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long output is still read after the end of a program.
+const DRAIN_TIME: Duration = Duration::from_secs(5);
 
 /// The result of a program.
 #[derive(Debug)]
@@ -61,28 +63,33 @@ fn start(job: &Job) -> io::Result<(Child, PipeReader)> {
 }
 
 /// Reads the output of a program until it has ended. Processes that a test left behind may keep the
-/// pipe open for longer.
+/// pipe open for longer, and may even keep writing to it.
 fn follow(mut child: Child, pipe: PipeReader, mut on_line: impl FnMut(&str)) -> ProgramResult {
     let mut ended = ProgramResult::badly(String::new());
     let (sender, lines) = channel();
     std::thread::spawn(move || {
         // The output of a test may not be valid UTF-8.
         for line in BufReader::new(pipe).split(b'\n').map_while(Result::ok) {
-            let _ = sender.send(String::from_utf8_lossy(&line).into_owned());
+            if sender.send(String::from_utf8_lossy(&line).into_owned()).is_err() {
+                break;
+            }
         }
     });
     let mut status = None;
-    loop {
+    let mut last_check = Instant::now();
+    while status.is_none() || last_check.elapsed() < DRAIN_TIME {
         match lines.recv_timeout(POLL_INTERVAL) {
             Ok(line) => {
                 on_line(&line);
                 ended.add(&line);
             }
-            Err(RecvTimeoutError::Timeout) if status.is_none() => {
-                ended.cpu_time = cpu::time_of(child.id()).unwrap_or_default();
-                status = child.try_wait().transpose();
-            }
+            Err(RecvTimeoutError::Timeout) if status.is_none() => {}
             Err(_) => break,
+        }
+        if status.is_none() && last_check.elapsed() >= POLL_INTERVAL {
+            ended.cpu_time = cpu::time_of(child.id()).unwrap_or_default();
+            status = child.try_wait().transpose();
+            last_check = Instant::now();
         }
     }
     ended.cpu_time = cpu::time_of(child.id()).filter(|_| status.is_none()).unwrap_or(ended.cpu_time);

@@ -146,3 +146,12 @@ fn tests_with_timers_keep_their_priority() {
     assert_eq!(niceness("pod-guard"), niceness("api"));
     assert_eq!(niceness("engine"), "19\n");
 }
+
+#[test]
+fn leftover_process_that_keeps_writing_does_not_block_the_run() {
+    let dir = tempfile::tempdir().expect("a folder");
+    // The loop ends with SIGPIPE once nobody reads its output.
+    let script = format!("[ \"$1\" = --help ] && exit; while echo noise; do sleep 0.01; done & {GOOD}");
+    let (output, report) = run(&[program(dir.path(), "api", "all", &script)]);
+    assert!(output.status.success() && report.contains("api/all: 2 passed"), "{report}");
+}

@@ -161,7 +161,8 @@ impl AttemptKind {
                     let _ = all.patch_status(&name, &PatchParams::default(), &Patch::Merge(&status)).await;
                 }
             }
-            tokio::time::sleep(Duration::from_millis(100)).await;
+            // Eight of these loops run at once, and listing a custom resource is expensive.
+            tokio::time::sleep(Duration::from_millis(500)).await;
         }
     }
 }

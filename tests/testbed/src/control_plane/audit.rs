@@ -1,7 +1,7 @@
 //! The API server's audit policy and log.
 
-use std::fs;
-use std::io;
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
 use serde_json::{Value, json};
@@ -51,10 +51,26 @@ pub struct AuditEntry {
     pub dry_run: bool,
 }
 
-/// Reads the log so far. An incomplete last line is left out.
-pub(super) fn read(log: &Path) -> io::Result<Vec<AuditEntry>> {
-    let text = fs::read_to_string(log)?;
-    Ok(text.lines().filter_map(|line| serde_json::from_str(line).ok()).filter_map(|line| entry(&line)).collect())
+/// Reads a growing log. Each line is parsed once, because tests read the log hundreds of times.
+#[derive(Default)]
+pub(super) struct Reader {
+    parsed_bytes: u64,
+    entries: Vec<AuditEntry>,
+}
+
+impl Reader {
+    /// Returns all entries so far. An incomplete last line is left for the next call.
+    pub(super) fn read(&mut self, log: &Path) -> io::Result<Vec<AuditEntry>> {
+        let mut file = File::open(log)?;
+        file.seek(SeekFrom::Start(self.parsed_bytes))?;
+        let mut appended = vec![];
+        file.read_to_end(&mut appended)?;
+        let complete = appended.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
+        let lines = appended[..complete].split(|byte| *byte == b'\n');
+        self.entries.extend(lines.filter_map(|line| entry(&serde_json::from_slice(line).ok()?)));
+        self.parsed_bytes += complete as u64;
+        Ok(self.entries.clone())
+    }
 }
 
 fn entry(line: &Value) -> Option<AuditEntry> {
@@ -79,10 +95,12 @@ fn entry(line: &Value) -> Option<AuditEntry> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]
-    fn partial_audit_line_is_skipped() {
+    fn partial_audit_line_is_read_once_complete() {
         let dir = tempfile::tempdir().expect("a folder");
         let log = dir.path().join("audit.log");
         let line = r#"{"verb":"create","user":{"username":"admin"},"responseStatus":{"code":201},
@@ -92,9 +110,14 @@ mod tests {
             "annotations":{"authorization.k8s.io/decision":"forbid"}}"#
                 .replace('\n', "");
         fs::write(&log, format!("{}\n{tried}\n{{\"verb\":\"del", line.replace('\n', ""))).expect("written");
-        let found = read(&log).expect("read");
+        let mut reader = Reader::default();
+        let found = reader.read(&log).expect("read");
         let seen: Vec<_> = found.iter().map(|one| (one.dry_run, one.forbidden, one.group.as_str())).collect();
         assert_eq!(seen, [(false, false, ""), (true, true, "batch")]);
         assert_eq!((found[0].resource.as_str(), found[0].code, found[0].user.as_str()), ("pods/binding", 201, "admin"));
+
+        fs::write(&log, fs::read_to_string(&log).expect("read") + "ete\"}\n").expect("written");
+        let verbs: Vec<String> = reader.read(&log).expect("read").into_iter().map(|entry| entry.verb).collect();
+        assert_eq!(verbs, ["create", "create", "delete"]);
     }
 }

@@ -19,6 +19,7 @@ use std::fs;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use kube::Client;
@@ -136,6 +137,7 @@ pub struct ControlPlane {
     client: Client,
     processes: BTreeMap<Component, Process>,
     ready_in: Duration,
+    audit: Mutex<audit::Reader>,
 }
 
 impl ControlPlane {
@@ -168,8 +170,17 @@ impl ControlPlane {
         credentials::provide(&files, api_server)?;
         write_configurations(&files, &settings, ports, link)?;
         let client = client::connect(&files.at("kubeconfig")).await?;
-        let (binaries, processes) = (binaries.clone(), BTreeMap::new());
-        let mut plane = Self { settings, binaries, files, ports, link, client, processes, ready_in: Duration::ZERO };
+        let mut plane = Self {
+            settings,
+            binaries: binaries.clone(),
+            files,
+            ports,
+            link,
+            client,
+            processes: BTreeMap::new(),
+            ready_in: Duration::ZERO,
+            audit: Mutex::default(),
+        };
         plane.open_link().await?;
         // The API server itself waits for etcd.
         plane.launch(Component::Etcd)?;
@@ -235,7 +246,7 @@ impl ControlPlane {
 
     /// Returns the audit log so far.
     pub fn audited(&self) -> io::Result<Vec<AuditEntry>> {
-        audit::read(&self.files.at("audit.log"))
+        self.audit.lock().unwrap_or_else(PoisonError::into_inner).read(&self.files.at("audit.log"))
     }
 
     /// Returns the process of a component, if it runs.

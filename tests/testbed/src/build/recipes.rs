@@ -121,21 +121,24 @@ static KUBERNETES: Module = module!(
 impl Module {
     /// Returns the arguments of `go build` before `-o`.
     pub(super) fn flags(&self) -> Vec<&'static str> {
-        // Without debug information, which the linker would drop anyway. Inlining slows a build, and pays
-        // only in the programs that every request passes through.
-        let compiler = match self.name {
-            "etcd" | "kubernetes" => "-gcflags=all=-dwarf=0",
-            _ => "-gcflags=all=-dwarf=0 -l",
+        // The linker would drop debug information anyway. Optimisation slows a build, and pays only in the programs
+        // that every request passes through, and in the standard library, which all programs then share.
+        let compiler: &[&str] = match self.name {
+            "etcd" | "kubernetes" => &["-gcflags=all=-dwarf=0"],
+            _ => &["-gcflags=all=-dwarf=0 -N -l", "-gcflags=std=-dwarf=0"],
         };
-        vec!["-mod=readonly", "-trimpath", "-buildvcs=false", compiler, "-ldflags", self.linker]
+        [&["-mod=readonly", "-trimpath", "-buildvcs=false"], compiler, &["-ldflags", self.linker]].concat()
     }
 
     /// Returns the environment variables for the build.
     pub(super) fn environment(&self) -> Vec<(&'static str, &'static str)> {
+        // Go's compiler and linker need more memory than the limit that tests set for their programs.
+        let mut variables = vec![("GOGC", "400"), ("GOMEMLIMIT", "3GiB")];
         match self.c {
-            Some(linker) => vec![("CGO_ENABLED", "1"), ("CGO_LDFLAGS", linker)],
-            None => vec![("CGO_ENABLED", "0")],
+            Some(linker) => variables.extend([("CGO_ENABLED", "1"), ("CGO_LDFLAGS", linker)]),
+            None => variables.push(("CGO_ENABLED", "0")),
         }
+        variables
     }
 
     /// Returns the name of its folder in the cache. It changes with the versions and flags, so that

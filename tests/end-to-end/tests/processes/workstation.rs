@@ -154,7 +154,7 @@ impl<'a> Workstation<'a> {
         let mut command = Command::new("bash");
         command.args(["-euo", "pipefail", "-c", &script]).current_dir(path("home"));
         // Nothing may lead to the developer's own clusters.
-        command.env_clear().envs(std::env::vars().filter(|(name, _)| name == "GOGC"));
+        command.env_clear().envs(std::env::vars().filter(|(name, _)| name == "GOGC" || name == "GOMEMLIMIT"));
         command.env("PATH", format!("{}:{}", path("bin").display(), std::env::var("PATH")?));
         command.env("HOME", path("home")).env("TMPDIR", path("tmp"));
         command.env("REGISTRY", REGISTRY).env(MARK, self.test_env.mark());

@@ -25,7 +25,7 @@ fn spark(main: &str, arguments: &[&str]) -> LaunchOrder {
                 "arguments": arguments,
                 "conf": {"spark.sql.shuffle.partitions": "4"},
                 "driver": {"cpu": "1", "memory": "1Gi"},
-                "executors": {"name": "executors", "count": 2, "cpu": "1", "memory": "1Gi"},
+                "executors": {"name": "executors", "count": 2, "cpu": "1", "memory": "1Gi", "gpus": 2},
             },
         }),
         1,
@@ -38,11 +38,24 @@ async fn set_up(rig: &Rig) {
     println!("provisioned after {:.1} s", began.elapsed().as_secs_f32());
 }
 
-async fn application_uses_all_executors_and_cleans_up() {
+/// A program that prints the GPUs that its processes see, and then runs the example.
+const SEES_AND_SUMS: &str = r#"
+import os, runpy
+from pyspark.sql import SparkSession
+
+context = SparkSession.builder.getOrCreate().sparkContext
+sees = lambda _: os.environ.get("CUDA_VISIBLE_DEVICES")
+print("executors see", sorted(context.parallelize(range(8), 8).map(sees).distinct().collect()), "driver sees", [sees(None)])
+runpy.run_path("spark_sum.py", run_name="__main__")
+"#;
+
+async fn application_uses_all_executors_and_their_gpus_and_cleans_up() {
     let dir = tempfile::tempdir().unwrap();
     let mut rig = Rig::new(dir.path());
     set_up(&rig).await;
-    let order = spark("spark_sum.py", &["--executors", "2"]);
+    let program = dir.path().join("sees.py");
+    std::fs::write(&program, SEES_AND_SUMS).unwrap();
+    let order = spark(program.to_str().unwrap(), &["--executors", "2"]);
     let began = Instant::now();
     rig.runtime.start(CommandNumber(1), &order, &devices(&order)).await.unwrap();
     rig.running().await;
@@ -53,40 +66,10 @@ async fn application_uses_all_executors_and_cleans_up() {
     println!("{log}");
     assert_eq!(state, AttemptState::Succeeded);
     assert!(log.contains("2 executors") && log.contains("ok: every sum is right"), "{log}");
+    assert!(log.contains("executors see ['0,1'] driver sees ['']"), "{log}");
     assert_eq!(alive(order.attempt), Vec::<i32>::new());
     let members: Vec<_> = rig.runtime.log_files(order.attempt).unwrap().into_iter().map(|file| file.member).collect();
     assert!(members.contains(&"executor-0".to_owned()) && members.contains(&"executor-1".to_owned()), "{members:?}");
-}
-
-/// A program that prints the GPUs that its processes see.
-const SEES: &str = r#"
-import os
-from pyspark.sql import SparkSession
-
-context = SparkSession.builder.getOrCreate().sparkContext
-sees = lambda _: os.environ.get("CUDA_VISIBLE_DEVICES")
-print("executors see", sorted(context.parallelize(range(8), 8).map(sees).distinct().collect()), "driver sees", [sees(None)])
-"#;
-
-async fn only_executors_see_gpus() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut rig = Rig::new(dir.path());
-    set_up(&rig).await;
-    let program = dir.path().join("sees.py");
-    std::fs::write(&program, SEES).unwrap();
-    let order = order(
-        serde_json::json!({"spark": {
-            "main": program,
-            "driver": {"cpu": "1", "memory": "1Gi"},
-            "executors": {"name": "executors", "count": 1, "cpu": "1", "memory": "1Gi", "gpus": 2},
-        }}),
-        1,
-    );
-    rig.runtime.start(CommandNumber(1), &order, &devices(&order)).await.unwrap();
-    let state = rig.ended().await;
-    let log = rig.log(order.attempt, None).await;
-    assert_eq!(state, AttemptState::Succeeded, "{log}");
-    assert!(log.contains("executors see ['0,1'] driver sees ['']"), "{log}");
 }
 
 async fn failed_application_reports_reason() {
@@ -105,8 +88,7 @@ fn main() {
     runtime_support::listed::run(
         Framework::Spark,
         runtime_support::listed::tests![
-            application_uses_all_executors_and_cleans_up,
-            only_executors_see_gpus,
+            application_uses_all_executors_and_their_gpus_and_cleans_up,
             failed_application_reports_reason,
         ],
     );

@@ -19,7 +19,7 @@ use crate::problem::{Problem, SHOWN};
 use crate::runtimes;
 
 /// Kinds that are not submitted, and what to do about them.
-pub const ADVICE: [(&[&str], &str); 7] = [
+pub const ADVICE: [(&[&str], &str); 8] = [
     (
         &["Secret"],
         "Tidewater stores no Secrets: create it in each cluster that may run the job, with `kubectl create secret` or \
@@ -41,6 +41,11 @@ pub const ADVICE: [(&[&str], &str); 7] = [
     (
         &["TrainingRuntime", "ClusterTrainingRuntime"],
         "it comes along with the TrainJobs that name it. Administrators add one for all with `tidewater kinds apply`",
+    ),
+    (
+        &["HorizontalPodAutoscaler", "ScaledObject"],
+        "Tidewater has no autoscaling, and would overwrite an autoscaler's changes in a cluster: \
+         use `kubectl scale` through the fleet instead",
     ),
     (&["WorkloadKind"], "administrators add kinds with `tidewater kinds apply`"),
 ];

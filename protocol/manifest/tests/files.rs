@@ -58,6 +58,13 @@ fn secret_data_is_never_stored_or_shown() {
 }
 
 #[test]
+fn autoscaler_is_not_recommended_for_clusters() {
+    let autoscaler = "---\napiVersion: autoscaling/v2\nkind: HorizontalPodAutoscaler\nmetadata: {name: a}\n";
+    let warnings = &read(format!("{JOB}{autoscaler}")).unwrap()[0].warnings;
+    assert!(warnings[0].contains("`kubectl scale` through the fleet"), "{warnings:?}");
+}
+
+#[test]
 fn objects_are_limited_in_size_and_must_be_distinct() {
     let large = CONFIG_MAP.replace("print(1)", &"x".repeat(300_000));
     assert!(read(format!("{JOB}{VOLUME}{large}")).unwrap_err()[0].starts_with("m:1: its ConfigMaps and Services have"));

@@ -74,6 +74,7 @@ fn totals(model: &Model) -> Markup {
             (figure("ghost", all.gpus.ghosts.to_string(), if all.gpus.ghosts > 0 { "warn" } else { "quiet" }))
             (figure("sick", all.gpus.sick.to_string(), if all.gpus.sick > 0 { "bad" } else { "quiet" }))
             @if all.gpus.foreign > 0 { (figure("others", all.gpus.foreign.to_string(), "")) }
+            @if out_of_service(&all) > 0 { (figure("out of service", out_of_service(&all).to_string(), "")) }
             (figure("mean activity", activity, ""))
             (figure("running", model.running.to_string(), ""))
             (figure("queued", model.queue.count.to_string(), ""))
@@ -155,6 +156,12 @@ fn age(cluster: &ClusterCard) -> String {
     }
 }
 
+/// Counts the GPUs that are in none of the other states, such as the unused ones of a cordoned node.
+fn out_of_service(supply: &Supply) -> u64 {
+    let gpus = supply.gpus;
+    gpus.total.saturating_sub(gpus.free + gpus.held + gpus.ghosts + gpus.sick + gpus.foreign)
+}
+
 fn model_line(sku: &str, supply: &Supply) -> Markup {
     let g = supply.gpus;
     let all = g.total.max(1) as f64;
@@ -164,7 +171,7 @@ fn model_line(sku: &str, supply: &Supply) -> Markup {
     words.extend((g.ghosts > 0).then(|| format!("{} ghost", g.ghosts)));
     words.extend((g.sick > 0).then(|| format!("{} sick", g.sick)));
     words.extend((g.foreign > 0).then(|| format!("{} used by others", g.foreign)));
-    let out = g.total.saturating_sub(g.free + g.held + g.ghosts + g.sick + g.foreign);
+    let out = out_of_service(supply);
     words.extend((out > 0).then(|| format!("{out} out of service")));
     words.push(supply.activity_percent().map_or("activity unknown".into(), |p| format!("mean activity {p}%")));
     html! {

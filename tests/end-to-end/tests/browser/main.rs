@@ -78,6 +78,8 @@ fn dashboard(story: &Story, tab: &mut Tab) -> anyhow::Result<()> {
     has(tab, &["eu-west", "declared", "/workloads/vision/llama-70b", "Succeeded", "exit code 1"])?;
     has(tab, &["no cluster has enough free capacity for the whole gang", "group train needs 6 x 8 free H100"])?;
     has(tab, &["no cluster could hold it, even empty", "class=\"live on\""])?;
+    // With these, the totals add up to the number of GPUs.
+    has(tab, &["<dt>out of service</dt><dd>4</dd>"])?;
     save_picture(tab, "page")?;
     // The page has subscribed to events, so only one of them can add this.
     story.runtime.block_on(submit(&story.core, "vision/came-later", 900, batch_spec(1, 0)));

@@ -98,6 +98,6 @@ pub fn sentence(obstacle: &Obstacle) -> String {
             let said = if reason.is_empty() { String::new() } else { format!(": {reason}") };
             format!("{how} for {}{said}", age::ago(*since))
         }
-        Obstacle::BehindOthers { first, .. } => format!("its free capacity is reserved for {first}"),
+        Obstacle::BehindOthers { first, .. } => format!("its free capacity is earmarked for {first}"),
     }
 }

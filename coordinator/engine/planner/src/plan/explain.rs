@@ -274,8 +274,8 @@ fn blocks_drain(state: &State, workload: &Workload) -> Option<String> {
 fn reservation(waiting: &Waiting, now: UnixMs) -> Option<String> {
     let Reserved { cluster, nodes, at, last } = waiting.reserved.as_ref()?;
     let what = match nodes {
-        1 => format!("a node of {cluster} is reserved for it"),
-        nodes => format!("{nodes} nodes of {cluster} are reserved for it"),
+        1 => format!("a node of {cluster} is earmarked for it"),
+        nodes => format!("{nodes} nodes of {cluster} are earmarked for it"),
     };
     let preempts_first = match waiting.rule {
         Some(WaitRule::ReclaimDelay { until } | WaitRule::MinRunTime { until }) => at.is_none_or(|at| until < at),

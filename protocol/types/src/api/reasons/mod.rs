@@ -220,7 +220,7 @@ pub enum Obstacle {
     /// The cluster had no capacity for the workload's last attempt there, although the planner saw
     /// some.
     Avoided(Avoided),
-    /// The cluster's free capacity is reserved for workloads ahead in the queue.
+    /// The cluster's free capacity is earmarked for workloads ahead in the queue.
     BehindOthers {
         /// The first of them.
         first: String,

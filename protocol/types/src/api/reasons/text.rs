@@ -183,7 +183,7 @@ impl fmt::Display for Obstacle {
                 _ => short.fmt(f),
             },
             Obstacle::BehindOthers { first, .. } => {
-                write!(f, "its free capacity is reserved for {first}, which is ahead in the queue")
+                write!(f, "its free capacity is earmarked for {first}, which is ahead in the queue")
             }
         }
     }
@@ -320,7 +320,7 @@ impl fmt::Display for Shortfall {
         let Self { pool, bound, resource, most, held, kept, needs } = self;
         let kept = match kept {
             0 => String::new(),
-            kept => format!(", with {} more reserved for workloads ahead", resource.show(*kept)),
+            kept => format!(", with {} more earmarked for workloads ahead", resource.show(*kept)),
         };
         let (most, held, needs) = (resource.show(*most), resource.show(*held), resource.show(*needs));
         match bound {

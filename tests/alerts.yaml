@@ -14,7 +14,7 @@ tests:
             exp_annotations:
               summary: No coordinator reports metrics.
               description: All replicas are down, or Prometheus cannot reach them.
-              runbook: docs/tasks/runbooks.md#tidewatercoordinatorsabsent
+              runbook: docs/tasks/troubleshooting.md#tidewatercoordinatorsabsent
   - name: TidewaterCoordinatorsAbsent stays quiet
     interval: 1m
     input_series:
@@ -36,7 +36,7 @@ tests:
             exp_annotations:
               summary: The coordinators have no quorum.
               description: No replica knows a leader. Nothing can be submitted or placed.
-              runbook: docs/tasks/runbooks.md#tidewaternoleader
+              runbook: docs/tasks/troubleshooting.md#tidewaternoleader
   - name: TidewaterNoLeader stays quiet
     interval: 1m
     input_series:
@@ -58,7 +58,7 @@ tests:
             exp_annotations:
               summary: A coordinator replica is down or cut off.
               description: One more failure may cost the quorum.
-              runbook: docs/tasks/runbooks.md#tidewaterreplicaunreachable
+              runbook: docs/tasks/troubleshooting.md#tidewaterreplicaunreachable
   - name: TidewaterReplicaUnreachable stays quiet
     interval: 1m
     input_series:
@@ -82,7 +82,7 @@ tests:
             exp_annotations:
               summary: A coordinator replica is falling behind.
               description: a has not applied what was committed five minutes ago.
-              runbook: docs/tasks/runbooks.md#tidewaterreplicalagging
+              runbook: docs/tasks/troubleshooting.md#tidewaterreplicalagging
   - name: TidewaterReplicaLagging stays quiet
     interval: 1m
     input_series:
@@ -103,7 +103,7 @@ tests:
             exp_annotations:
               summary: The coordinators keep electing leaders.
               description: There were more than five elections in 30 minutes.
-              runbook: docs/tasks/runbooks.md#tidewaterleaderflapping
+              runbook: docs/tasks/troubleshooting.md#tidewaterleaderflapping
   - name: TidewaterLeaderFlapping stays quiet
     interval: 1m
     input_series:
@@ -127,7 +127,7 @@ tests:
             exp_annotations:
               summary: The API fails requests.
               description: More than 5% of all requests end with a server error.
-              runbook: docs/tasks/runbooks.md#tidewaterapierrors
+              runbook: docs/tasks/troubleshooting.md#tidewaterapierrors
   - name: TidewaterApiErrors stays quiet
     interval: 1m
     input_series:
@@ -148,7 +148,7 @@ tests:
             exp_annotations:
               summary: A coordinator's clock is wrong.
               description: The clock of a is off by more than 10 seconds.
-              runbook: docs/tasks/runbooks.md#tidewaterclockskew
+              runbook: docs/tasks/troubleshooting.md#tidewaterclockskew
   - name: TidewaterClockSkew stays quiet
     interval: 1m
     input_series:
@@ -168,7 +168,7 @@ tests:
             exp_annotations:
               summary: A certificate was not renewed.
               description: The certificate of east has less than 14 days left.
-              runbook: docs/tasks/runbooks.md#tidewatercertificateexpiring
+              runbook: docs/tasks/troubleshooting.md#tidewatercertificateexpiring
   - name: TidewaterCertificateExpiring stays quiet
     interval: 1m
     input_series:
@@ -189,7 +189,7 @@ tests:
             exp_annotations:
               summary: Something will soon expire or be full.
               description: a has a warning about disk.
-              runbook: docs/tasks/runbooks.md#tidewaterupkeepneeded
+              runbook: docs/tasks/troubleshooting.md#tidewaterupkeepneeded
   - name: TidewaterUpkeepNeeded stays quiet
     interval: 1m
     input_series:
@@ -210,7 +210,7 @@ tests:
             exp_annotations:
               summary: A cluster is lost.
               description: The agent of east does not reach the leader. Its jobs may still run.
-              runbook: docs/tasks/runbooks.md#tidewaterclusterlost
+              runbook: docs/tasks/troubleshooting.md#tidewaterclusterlost
   - name: TidewaterClusterLost stays quiet
     interval: 1m
     input_series:
@@ -232,7 +232,7 @@ tests:
             exp_annotations:
               summary: A cluster reports no capacity.
               description: Nothing is placed in east, because its capacity data is too old.
-              runbook: docs/tasks/runbooks.md#tidewaterclusterstale
+              runbook: docs/tasks/troubleshooting.md#tidewaterclusterstale
   - name: TidewaterClusterStale stays quiet
     interval: 1m
     input_series:
@@ -254,7 +254,7 @@ tests:
             exp_annotations:
               summary: Nodes are unhealthy.
               description: east has nodes that are not ready or have faulty GPUs.
-              runbook: docs/tasks/runbooks.md#tidewaternodesunhealthy
+              runbook: docs/tasks/troubleshooting.md#tidewaternodesunhealthy
   - name: TidewaterNodesUnhealthy stays quiet
     interval: 1m
     input_series:
@@ -276,7 +276,7 @@ tests:
             exp_annotations:
               summary: Nodes keep failing jobs.
               description: east has had quarantined nodes for 15 minutes.
-              runbook: docs/tasks/runbooks.md#tidewaternodesquarantined
+              runbook: docs/tasks/troubleshooting.md#tidewaternodesquarantined
   - name: TidewaterNodesQuarantined stays quiet
     interval: 1m
     input_series:
@@ -297,7 +297,7 @@ tests:
             exp_annotations:
               summary: A cluster fails many jobs.
               description: The infrastructure of east fails more than one attempt for every ten placed.
-              runbook: docs/tasks/runbooks.md#tidewaterinfrastructurefailures
+              runbook: docs/tasks/troubleshooting.md#tidewaterinfrastructurefailures
   - name: TidewaterInfrastructureFailures stays quiet
     interval: 1m
     input_series:
@@ -328,7 +328,7 @@ tests:
             exp_annotations:
               summary: A pool does not get the GPUs that it is owed.
               description: Jobs within the entitlement of ml have lacked GPUs for 30 minutes.
-              runbook: docs/tasks/runbooks.md#tidewaterowedcapacitymissing
+              runbook: docs/tasks/troubleshooting.md#tidewaterowedcapacitymissing
   - name: TidewaterOwedCapacityMissing fires while another pool borrows
     interval: 1m
     input_series:
@@ -350,7 +350,7 @@ tests:
             exp_annotations:
               summary: A pool does not get the GPUs that it is owed.
               description: Jobs within the entitlement of ml have lacked GPUs for 30 minutes.
-              runbook: docs/tasks/runbooks.md#tidewaterowedcapacitymissing
+              runbook: docs/tasks/troubleshooting.md#tidewaterowedcapacitymissing
   - name: TidewaterOwedCapacityMissing stays quiet in a fragmented fleet
     interval: 1m
     input_series:
@@ -395,7 +395,7 @@ tests:
             exp_annotations:
               summary: Jobs wait that no cluster can run.
               description: A job of ml has waited for over an hour, and fits no cluster.
-              runbook: docs/tasks/runbooks.md#tidewaterworkloadsunplaceable
+              runbook: docs/tasks/troubleshooting.md#tidewaterworkloadsunplaceable
   - name: TidewaterWorkloadsUnplaceable stays quiet
     interval: 1m
     input_series:
@@ -419,7 +419,7 @@ tests:
             exp_annotations:
               summary: A pool holds GPUs that it does not use.
               description: Most GPUs of ml have been idle for an hour.
-              runbook: docs/tasks/runbooks.md#tidewatergpusidle
+              runbook: docs/tasks/troubleshooting.md#tidewatergpusidle
   - name: TidewaterGpusIdle stays quiet
     interval: 1m
     input_series:
@@ -440,7 +440,7 @@ tests:
             exp_annotations:
               summary: An agent does not answer.
               description: Prometheus cannot scrape the agent a.
-              runbook: docs/tasks/runbooks.md#tidewateragentdown
+              runbook: docs/tasks/troubleshooting.md#tidewateragentdown
   - name: TidewaterAgentDown stays quiet
     interval: 1m
     input_series:
@@ -464,7 +464,7 @@ tests:
             exp_annotations:
               summary: No agent acts for a cluster.
               description: No agent of east holds the Lease.
-              runbook: docs/tasks/runbooks.md#tidewaternoactiveagent
+              runbook: docs/tasks/troubleshooting.md#tidewaternoactiveagent
   - name: TidewaterNoActiveAgent stays quiet
     interval: 1m
     input_series:
@@ -488,7 +488,7 @@ tests:
             exp_annotations:
               summary: An agent does not reach a coordinator.
               description: a has no connection to replica 2.
-              runbook: docs/tasks/runbooks.md#tidewateragentdisconnected
+              runbook: docs/tasks/troubleshooting.md#tidewateragentdisconnected
   - name: TidewaterAgentDisconnected stays quiet
     interval: 1m
     input_series:
@@ -508,7 +508,7 @@ tests:
             exp_annotations:
               summary: An agent's main loop has stalled.
               description: a made no progress for over a minute.
-              runbook: docs/tasks/runbooks.md#tidewateragentstalled
+              runbook: docs/tasks/troubleshooting.md#tidewateragentstalled
   - name: TidewaterAgentStalled stays quiet
     interval: 1m
     input_series:
@@ -529,7 +529,7 @@ tests:
             exp_annotations:
               summary: An agent's certificate was not renewed.
               description: The certificate of a has less than 14 days left.
-              runbook: docs/tasks/runbooks.md#tidewateragentcertificateexpiring
+              runbook: docs/tasks/troubleshooting.md#tidewateragentcertificateexpiring
   - name: TidewaterAgentCertificateExpiring stays quiet
     interval: 1m
     input_series:

@@ -41,7 +41,7 @@ networkPolicy:
 
 coordinator:
   enabled: false
-  # 1 or 3. docs/tasks/replicas.md has the steps from 1 to 3. Coordinators refuse to go from 3 to 1.
+  # 1 or 3. docs/tasks/upkeep.md has the steps from 1 to 3. Coordinators refuse to go from 3 to 1.
   replicas: 3
   # One Secret per replica, with the files of `tidewater identity --replica N`.
   identitySecrets: [coordinator-1, coordinator-2, coordinator-3]

@@ -195,7 +195,7 @@ async fn count_replicas(session: &Session<'_>, args: &Args, base: &Value, given:
     {
         refuse!(
             "three coordinators can't become one, because a single replica may lack accepted work: use --replicas 3, \
-             or see docs/tasks/replicas.md"
+             or see docs/tasks/upkeep.md"
         );
     }
     Ok(wanted)

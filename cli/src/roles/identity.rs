@@ -31,7 +31,7 @@ pub struct Args {
     #[arg(long)]
     pub new_key: bool,
     /// Replace the certificate authority, and update all identities in its directory
-    /// (docs/tasks/replace-ca.md)
+    /// (docs/tasks/upkeep.md)
     #[arg(long, value_name = "STEP", conflicts_with_all = ["node", "new_key"])]
     pub rotate: Option<Step>,
 }

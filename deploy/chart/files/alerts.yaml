@@ -13,7 +13,7 @@ groups:
         annotations:
           summary: No coordinator reports metrics.
           description: All replicas are down, or Prometheus cannot reach them.
-          runbook: docs/tasks/runbooks.md#tidewatercoordinatorsabsent
+          runbook: docs/tasks/troubleshooting.md#tidewatercoordinatorsabsent
 
       - alert: TidewaterNoLeader
         expr: max by (cluster, namespace) (tidewater_raft_leader_id) == 0
@@ -23,7 +23,7 @@ groups:
         annotations:
           summary: The coordinators have no quorum.
           description: No replica knows a leader. Nothing can be submitted or placed.
-          runbook: docs/tasks/runbooks.md#tidewaternoleader
+          runbook: docs/tasks/troubleshooting.md#tidewaternoleader
 
       - alert: TidewaterReplicaUnreachable
         expr: max by (cluster, namespace) (tidewater_raft_replicas - tidewater_raft_reachable_replicas) > 0
@@ -33,7 +33,7 @@ groups:
         annotations:
           summary: A coordinator replica is down or cut off.
           description: One more failure may cost the quorum.
-          runbook: docs/tasks/runbooks.md#tidewaterreplicaunreachable
+          runbook: docs/tasks/troubleshooting.md#tidewaterreplicaunreachable
 
       - alert: TidewaterReplicaLagging
         expr: |
@@ -46,7 +46,7 @@ groups:
         annotations:
           summary: A coordinator replica is falling behind.
           description: "{{ $labels.instance }} has not applied what was committed five minutes ago."
-          runbook: docs/tasks/runbooks.md#tidewaterreplicalagging
+          runbook: docs/tasks/troubleshooting.md#tidewaterreplicalagging
 
       - alert: TidewaterLeaderFlapping
         expr: max by (cluster, namespace) (changes(tidewater_raft_term[30m])) > 5
@@ -55,7 +55,7 @@ groups:
         annotations:
           summary: The coordinators keep electing leaders.
           description: There were more than five elections in 30 minutes.
-          runbook: docs/tasks/runbooks.md#tidewaterleaderflapping
+          runbook: docs/tasks/troubleshooting.md#tidewaterleaderflapping
 
       # A load balancer's health checks may far outnumber the requests of users.
       - alert: TidewaterApiErrors
@@ -68,7 +68,7 @@ groups:
         annotations:
           summary: The API fails requests.
           description: More than 5% of all requests end with a server error.
-          runbook: docs/tasks/runbooks.md#tidewaterapierrors
+          runbook: docs/tasks/troubleshooting.md#tidewaterapierrors
 
       - alert: TidewaterClockSkew
         expr: abs(tidewater_clock_ahead_seconds) > 10
@@ -78,7 +78,7 @@ groups:
         annotations:
           summary: A coordinator's clock is wrong.
           description: The clock of {{ $labels.instance }} is off by more than 10 seconds.
-          runbook: docs/tasks/runbooks.md#tidewaterclockskew
+          runbook: docs/tasks/troubleshooting.md#tidewaterclockskew
 
       # A replica may remember an older certificate of an agent, so the latest counts.
       - alert: TidewaterCertificateExpiring
@@ -89,7 +89,7 @@ groups:
         annotations:
           summary: A certificate was not renewed.
           description: The certificate of {{ $labels.identity }} has less than 14 days left.
-          runbook: docs/tasks/runbooks.md#tidewatercertificateexpiring
+          runbook: docs/tasks/troubleshooting.md#tidewatercertificateexpiring
 
       - alert: TidewaterUpkeepNeeded
         expr: tidewater_warning == 1
@@ -99,7 +99,7 @@ groups:
         annotations:
           summary: Something will soon expire or be full.
           description: "{{ $labels.instance }} has a warning about {{ $labels.topic }}."
-          runbook: docs/tasks/runbooks.md#tidewaterupkeepneeded
+          runbook: docs/tasks/troubleshooting.md#tidewaterupkeepneeded
 
   # Only the leader has these gauges. `last_over_time` and `max` keep an alert going while it changes.
   - name: tidewater-fleet
@@ -113,7 +113,7 @@ groups:
         annotations:
           summary: A cluster is lost.
           description: The agent of {{ $labels.member_cluster }} does not reach the leader. Its jobs may still run.
-          runbook: docs/tasks/runbooks.md#tidewaterclusterlost
+          runbook: docs/tasks/troubleshooting.md#tidewaterclusterlost
 
       - alert: TidewaterClusterStale
         expr: |
@@ -124,7 +124,7 @@ groups:
         annotations:
           summary: A cluster reports no capacity.
           description: Nothing is placed in {{ $labels.member_cluster }}, because its capacity data is too old.
-          runbook: docs/tasks/runbooks.md#tidewaterclusterstale
+          runbook: docs/tasks/troubleshooting.md#tidewaterclusterstale
 
       - alert: TidewaterNodesUnhealthy
         expr: |
@@ -135,7 +135,7 @@ groups:
         annotations:
           summary: Nodes are unhealthy.
           description: "{{ $labels.member_cluster }} has nodes that are not ready or have faulty GPUs."
-          runbook: docs/tasks/runbooks.md#tidewaternodesunhealthy
+          runbook: docs/tasks/troubleshooting.md#tidewaternodesunhealthy
 
       - alert: TidewaterNodesQuarantined
         expr: |
@@ -146,7 +146,7 @@ groups:
         annotations:
           summary: Nodes keep failing jobs.
           description: "{{ $labels.member_cluster }} has had quarantined nodes for 15 minutes."
-          runbook: docs/tasks/runbooks.md#tidewaternodesquarantined
+          runbook: docs/tasks/troubleshooting.md#tidewaternodesquarantined
 
       - alert: TidewaterInfrastructureFailures
         expr: |
@@ -158,7 +158,7 @@ groups:
         annotations:
           summary: A cluster fails many jobs.
           description: The infrastructure of {{ $labels.member_cluster }} fails more than one attempt for every ten placed.
-          runbook: docs/tasks/runbooks.md#tidewaterinfrastructurefailures
+          runbook: docs/tasks/troubleshooting.md#tidewaterinfrastructurefailures
 
       # Only if the pool is below its reservation, or another borrows. Otherwise the fleet is just fragmented.
       - alert: TidewaterOwedCapacityMissing
@@ -178,7 +178,7 @@ groups:
         annotations:
           summary: A pool does not get the GPUs that it is owed.
           description: Jobs within the entitlement of {{ $labels.pool }} have lacked GPUs for 30 minutes.
-          runbook: docs/tasks/runbooks.md#tidewaterowedcapacitymissing
+          runbook: docs/tasks/troubleshooting.md#tidewaterowedcapacitymissing
 
       - alert: TidewaterWorkloadsUnplaceable
         expr: |
@@ -189,7 +189,7 @@ groups:
         annotations:
           summary: Jobs wait that no cluster can run.
           description: A job of {{ $labels.pool }} has waited for over an hour, and fits no cluster.
-          runbook: docs/tasks/runbooks.md#tidewaterworkloadsunplaceable
+          runbook: docs/tasks/troubleshooting.md#tidewaterworkloadsunplaceable
 
       - alert: TidewaterGpusIdle
         expr: |
@@ -201,7 +201,7 @@ groups:
         annotations:
           summary: A pool holds GPUs that it does not use.
           description: Most GPUs of {{ $labels.pool }} have been idle for an hour.
-          runbook: docs/tasks/runbooks.md#tidewatergpusidle
+          runbook: docs/tasks/troubleshooting.md#tidewatergpusidle
 
   - name: tidewater-agents
     rules:
@@ -213,7 +213,7 @@ groups:
         annotations:
           summary: An agent does not answer.
           description: Prometheus cannot scrape the agent {{ $labels.instance }}.
-          runbook: docs/tasks/runbooks.md#tidewateragentdown
+          runbook: docs/tasks/troubleshooting.md#tidewateragentdown
 
       - alert: TidewaterNoActiveAgent
         expr: |
@@ -226,7 +226,7 @@ groups:
         annotations:
           summary: No agent acts for a cluster.
           description: No agent of {{ $labels.member_cluster }} holds the Lease.
-          runbook: docs/tasks/runbooks.md#tidewaternoactiveagent
+          runbook: docs/tasks/troubleshooting.md#tidewaternoactiveagent
 
       - alert: TidewaterAgentDisconnected
         expr: tidewater_agent_coordinator_connected == 0
@@ -236,7 +236,7 @@ groups:
         annotations:
           summary: An agent does not reach a coordinator.
           description: "{{ $labels.instance }} has no connection to replica {{ $labels.replica }}."
-          runbook: docs/tasks/runbooks.md#tidewateragentdisconnected
+          runbook: docs/tasks/troubleshooting.md#tidewateragentdisconnected
 
       # The liveness probe ends a stall after two minutes, so this looks back.
       - alert: TidewaterAgentStalled
@@ -246,7 +246,7 @@ groups:
         annotations:
           summary: An agent's main loop has stalled.
           description: "{{ $labels.instance }} made no progress for over a minute."
-          runbook: docs/tasks/runbooks.md#tidewateragentstalled
+          runbook: docs/tasks/troubleshooting.md#tidewateragentstalled
 
       - alert: TidewaterAgentCertificateExpiring
         expr: |
@@ -258,4 +258,4 @@ groups:
         annotations:
           summary: An agent's certificate was not renewed.
           description: The certificate of {{ $labels.instance }} has less than 14 days left.
-          runbook: docs/tasks/runbooks.md#tidewateragentcertificateexpiring
+          runbook: docs/tasks/troubleshooting.md#tidewateragentcertificateexpiring

@@ -21,7 +21,7 @@ pub struct InitArgs {
     /// Another name or address for the API's certificate; may be repeated [default: those that it has]
     #[arg(long = "host", value_name = "NAME")]
     hosts: Vec<String>,
-    /// Replace the CA (docs/tasks/replace-ca.md)
+    /// Replace the CA (docs/tasks/upkeep.md)
     #[arg(long = "rotate", value_name = "STEP")]
     step: Option<Step>,
 }

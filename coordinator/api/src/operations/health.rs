@@ -59,7 +59,7 @@ fn conditions(status: Option<&ReplicaStatus>) -> Vec<(bool, String)> {
         let text = if status.is_inviting {
             format!(
                 "peers: this data is from when replica {id} was the only one, and it waits for {awaits} to join as new \
-                 replicas. If they have joined before, keep their data: this disk is outdated (docs/tasks/replicas.md)"
+                 replicas. If they have joined before, keep their data: this disk is outdated (docs/tasks/upkeep.md)"
             )
         } else {
             format!("disk: it is new or older than it was, and replica {id} joins once it has heard from {awaits}")

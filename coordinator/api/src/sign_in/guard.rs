@@ -85,7 +85,7 @@ fn explain_missing_groups(response: Response) -> Response {
     match response.extensions().get::<Refused>().filter(|_| response.status() == StatusCode::FORBIDDEN) {
         Some(Refused(why)) => ApiError::Forbidden(format!(
             "your issuer has left your groups out of your token, as Entra ID does above 200, so no binding of a group \
-             applies: let it send only the groups that are assigned to this application (docs/tasks/issuers.md). Without them, {why}"
+             applies: let it send only the groups that are assigned to this application (docs/tasks/access.md). Without them, {why}"
         ))
         .into_response(),
         None => response,

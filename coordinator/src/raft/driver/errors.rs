@@ -14,7 +14,7 @@ pub enum OpenError {
     /// The store has other voters.
     #[error(
         "this data directory belongs to replicas {}, but the arguments name {}: list the former with --peer. Replicas \
-         keep their numbers, and only a restore leads back to a single one (docs/tasks/replicas.md)",
+         keep their numbers, and only a restore leads back to a single one (docs/tasks/upkeep.md)",
         list(.stored),
         list(.configured)
     )]

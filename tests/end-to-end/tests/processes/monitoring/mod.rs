@@ -47,9 +47,9 @@ fn missing(program: &str) -> Option<TestResult> {
 pub fn alert_rules(test_env: &TestEnvironment) -> Result<TestResult> {
     let rules = read_to_string(repository("deploy/chart/files/alerts.yaml"))?;
     let cases = read_to_string(repository("tests/alerts.yaml"))?;
-    let runbooks = read_to_string(repository("docs/tasks/runbooks.md"))?;
+    let runbooks = read_to_string(repository("docs/tasks/troubleshooting.md"))?;
     for (name, rule) in rules.split("- alert: ").skip(1).filter_map(|rule| rule.split_once('\n')) {
-        let is_linked = rule.contains(&format!("runbooks.md#{}\n", name.to_lowercase()));
+        let is_linked = rule.contains(&format!("troubleshooting.md#{}\n", name.to_lowercase()));
         ensure!(is_linked && runbooks.contains(&format!("### {name}\n")), "{name} has no runbook");
         for case in ["fires", "stays quiet"] {
             ensure!(cases.contains(&format!("name: {name} {case}")), "no case in which {name} {case}");

@@ -20,13 +20,13 @@ pub fn as_written(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
         admin.api()?.1.submit(&queued)?;
         let follow = |script: &str| admin.run(script).and_then(|()| admin.check_undisturbed(&job));
 
-        follow(&commands("replicas.md", "## From one replica to three")?)?;
+        follow(&commands("upkeep.md", "## From one replica to three")?)?;
         give_disks(test_env, &admin.kubectls[0], "second")?;
-        follow(&commands("replicas.md", "## Replace a disk")?)?;
+        follow(&commands("upkeep.md", "## Replace a disk")?)?;
         ensure!(test_env.path("disk-second-data-coordinator-2/raft.redb").exists(), "it has its old disk");
-        follow(&commands("replace-ca.md", "## Planned")?)?;
-        follow(&commands("replace-ca.md", "## After a theft")?)?;
-        let of_users = commands("replace-ca.md", "## The users' CA")?;
+        follow(&commands("upkeep.md", "## Planned")?)?;
+        follow(&commands("upkeep.md", "## After a theft")?)?;
+        let of_users = commands("upkeep.md", "## The users' CA")?;
         ["trust", "reissue", "finish", "now"].iter().try_for_each(|step| follow(&of_users.replace("trust", step)))?;
 
         let (_forwarding, api) = admin.api()?;

@@ -1,4 +1,4 @@
-//! Follows `docs/tasks/replicas.md` and `replace-ca.md` while a job runs, one waits, and one has ended.
+//! Follows `docs/tasks/upkeep.md` while a job runs, one waits, and one has ended.
 
 pub mod ca;
 pub mod installed;

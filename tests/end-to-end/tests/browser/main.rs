@@ -72,7 +72,8 @@ fn save_picture(tab: &mut Tab, name: &str) -> anyhow::Result<()> {
 }
 
 fn dashboard(story: &Story, tab: &mut Tab) -> anyhow::Result<()> {
-    tab.screen((1280, 1100), false)?;
+    // The README's picture ends after the first job of the queue.
+    tab.screen((1280, 630), false)?;
     tab.open(&story.url("/"))?;
     has(tab, &["GPU 0: held, 93%, 71 GiB", "GPU 3: held, activity unknown", "GPU 6: ghost", "GPU 7: sick"])?;
     has(tab, &["eu-west", "declared", "/workloads/vision/llama-70b", "Succeeded", "exit code 1"])?;

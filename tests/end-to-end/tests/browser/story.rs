@@ -94,22 +94,26 @@ async fn federation() -> (Core, Served) {
     submit(&core, "ads/clicks-daily", 4, spark(6)).await;
     submit(&core, "ads/features-backfill", 5, spark(4)).await;
     core.place().await;
-    let starting = || AttemptState::Starting { waiting_for: "1 of 3 workers".into() };
-    for name in ["vision/llama-ft", "search/rerank-eval", "ads/clicks-daily", "ads/features-backfill"] {
+    for name in
+        ["vision/llama-ft", "search/embed-catalogue", "search/rerank-eval", "ads/clicks-daily", "ads/features-backfill"]
+    {
         core.report(name, AttemptState::Accepted).await;
         core.report(name, AttemptState::Running).await;
     }
-    core.report("search/embed-catalogue", starting()).await;
-    core.report("ads/clicks-daily", AttemptState::Succeeded).await;
+    let minutes_ago = |minutes: u64| core.set(|switches| switches.behind_ms = minutes * 60_000);
+    minutes_ago(56);
     let failure = AttemptState::Failed {
         class: FailureClass::User,
         message: "AnalysisException: column user_id does not exist".into(),
         exit_code: Some(1),
     };
     core.report("ads/features-backfill", failure).await;
+    minutes_ago(23);
+    core.report("ads/clicks-daily", AttemptState::Succeeded).await;
+    minutes_ago(17);
+    submit(&core, "vision/llama-70b", 6, ray(6, 8, &["H100"], &["eu-west"])).await;
 
     past::measure_training(&core, &samples).await;
-    submit(&core, "vision/llama-70b", 6, ray(6, 8, &["H100"], &["eu-west"])).await;
     submit(&core, "vision/sweep-lr", 7, ray(5, 8, &["H100"], &[])).await;
     submit(&core, "science/fold-whole-proteome", 8, ray(40, 8, &["H100", "A100-80GB"], &[])).await;
     core.set(|s| {

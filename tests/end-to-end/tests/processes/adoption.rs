@@ -13,7 +13,7 @@ use super::environment::{TIMEOUT, TestEnvironment};
 use super::federation::free_port;
 use super::install::{IMAGE, hello};
 use super::program::tidewater;
-use super::workstation::{CLUSTERS, CREATE_TOKEN, Jobs, Workstation, block, commands, current_image};
+use super::workstation::{CLUSTERS, CREATE_TOKEN, Jobs, Workstation, blocks, commands, current_image};
 use crate::TestResult;
 
 const PAGE: &str = "kustomize.md";
@@ -89,7 +89,7 @@ fn moves(admin: &Workstation<'_>, image: &str, program: &Path) -> anyhow::Result
         script.lines().filter(|line| clusters.len() > 1 || !line.contains("west")).collect::<Vec<_>>().join("\n")
     };
     let adopt = in_clusters(commands("upgrade.md", "## From kustomize")?);
-    let repeat = in_clusters(commands("upgrade.md", "# Upgrade a federation")?);
+    let repeat = in_clusters(commands("upgrade.md", "## Steps")?);
     admin.run(&format!("{adopt}\n{repeat}\ntidewater upgrade finish"))?;
     admin.check_image(&current_image())?;
     ensure!(admin.output(lasting)? == before, "an address, a disk or a key has changed");
@@ -109,11 +109,11 @@ fn install(admin: &Workstation<'_>, image: &str, program: &Path) -> anyhow::Resu
     std::fs::create_dir(old.with_file_name(""))?;
     symlink(program, &old)?;
     admin.load_image(image, &old)?;
-    admin.test_env.write("home/fleet.toml", &block(PAGE, "## Each cluster", "toml")?)?;
-    let mut script = vec!["PATH=$PWD/old:$PATH".to_owned(), commands(PAGE, "## The coordinators")?];
+    admin.test_env.write("home/fleet.toml", &blocks(PAGE, "## 2. Add each cluster", "toml")?)?;
+    let mut script = vec!["PATH=$PWD/old:$PATH".to_owned(), commands(PAGE, "## 1. Start the coordinators")?];
     for (name, _) in &CLUSTERS[..admin.kubectls.len()] {
-        script.push(commands(PAGE, "## Each cluster")?.replace("c=east", &format!("c={name}")));
-        script.push(commands(PAGE, "## GPU nodes")?);
+        script.push(commands(PAGE, "## 2. Add each cluster")?.replace("c=east", &format!("c={name}")));
+        script.push(commands(PAGE, "## 3. Measure the GPUs")?);
     }
     admin.output(&script.join("\n"))?;
     let container = "/spec/template/spec/containers/0";
@@ -124,7 +124,7 @@ fn install(admin: &Workstation<'_>, image: &str, program: &Path) -> anyhow::Resu
     admin.kubectls[0].run(&["patch", "deployment/agent", "-n", NAMESPACE, "--type=json", "-p", &patch.to_string()])?;
     // Tests run side by side, so they can't all have the manual's port.
     let port = free_port()?;
-    let connect = commands(PAGE, "## Connect")?
+    let connect = commands(PAGE, "## 4. Connect")?
         .replace(" 7700", &format!(" {port}:7700"))
         .replace("access/admin.kubeconfig", "test.kubeconfig");
     let kubeconfig = format!("sed s/:7700/:{port}/ access/admin.kubeconfig > test.kubeconfig");

@@ -159,7 +159,7 @@ fn upgrades(admin: &Workstation<'_>) -> anyhow::Result<()> {
         api.until(name, &["Starting", "Running"], WHOLE)?;
     }
     drop(forwarding);
-    let script = commands("upgrade.md", "# Upgrade a federation")?;
+    let script = commands("upgrade.md", "## Steps")?;
     admin.run(&script.replace("tidewater install", &format!("tidewater install --image {next}")))?;
     admin.check_image(&next)?;
     let (_forwarding, api) = admin.api()?;

@@ -89,7 +89,8 @@ pub fn browser() -> anyhow::Result<reqwest::Client> {
 fn write_bindings(test_env: &TestEnvironment) -> anyhow::Result<()> {
     let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/tasks/access.md"))?;
     let block = manual.split("```").find(|block| block.contains("kind: AccessBinding")).context("no bindings")?;
-    test_env.write("bindings.yaml", block.trim_start_matches("yaml")).map(drop)
+    let unindented = block.trim_start_matches("yaml").replace("\n   ", "\n");
+    test_env.write("bindings.yaml", &unindented).map(drop)
 }
 
 /// Starts `dev --secure` with the manual's bindings. Returns it with its URL and its admin.

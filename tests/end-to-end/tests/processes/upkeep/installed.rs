@@ -24,9 +24,9 @@ pub fn as_written(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
         give_disks(test_env, &admin.kubectls[0], "second")?;
         follow(&commands("upkeep.md", "## Replace a disk")?)?;
         ensure!(test_env.path("disk-second-data-coordinator-2/raft.redb").exists(), "it has its old disk");
-        follow(&commands("upkeep.md", "## Planned")?)?;
-        follow(&commands("upkeep.md", "## After a theft")?)?;
-        let of_users = commands("upkeep.md", "## The users' CA")?;
+        follow(&commands("upkeep.md", "### Planned")?)?;
+        follow(&commands("upkeep.md", "### After a theft")?)?;
+        let of_users = commands("upkeep.md", "### The users' CA")?;
         ["trust", "reissue", "finish", "now"].iter().try_for_each(|step| follow(&of_users.replace("trust", step)))?;
 
         let (_forwarding, api) = admin.api()?;

@@ -56,6 +56,7 @@ mod ledger;
 mod linearizability;
 mod list;
 mod manifests;
+mod manual;
 mod monitoring;
 mod native_ray;
 mod nodes;

@@ -24,7 +24,8 @@ region = "us"
 nodes = [{ name = "s", count = 1, cpu = 8, memory = "32Gi" }]
 "#;
 
-const FROM_WHEEL: &str = r#"
+/// Installs the package into the virtual environment `venv`.
+pub const FROM_WHEEL: &str = r#"
 python3 -m venv venv
 venv/bin/pip wheel --quiet --no-deps --wheel-dir wheels "$REPOSITORY/client/python"
 venv/bin/pip install --quiet --no-compile wheels/tidewater-*-py3-none-any.whl

@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""Writes the headline tables of README.md and bench/README.md from bench/results."""
+"""Writes the tables of README.md and bench/README.md from bench/results."""
 
 import argparse
 import json
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -19,29 +19,31 @@ class Row(NamedTuple):
     result: str
     target: str
     met: bool
-    in_readme: bool = True
+    is_headline: bool = False
 
 
 def full(data: Any) -> Iterator[Row]:
     for prefix, queued in [("", 10_000), ("long_queue_", 100_000)]:
         run = {key.removeprefix(prefix): value for key, value in data.items() if key.startswith(prefix)}
+        fleet = f"5,000 full nodes with {queued:,} waiting gangs (mock runtime)"
         for key, figure, target in [
-            ("submit_to_bound", f"5,000 full nodes, 200 pools, {queued:,} waiting gangs: submission to binding", 50),
-            ("freed_to_bound", "The same fleet: a job's end until its GPUs are bound again, at 50 per second", 500),
+            ("submit_to_bound", f"Submission to placement on {fleet}", 50),
+            ("freed_to_bound", f"A job's end until its GPUs are bound again, on {fleet}", 500),
         ]:
             p50 = run[f"{key}_p50_ms"]
             p99 = run[f"{key}_p99_ms"]
             during_reclaim = run["during_reclaim"][f"{key}_p99_ms"]
-            result = f"p50 {p50:,.0f} ms, p99 {p99:,.0f} ms; p99 {during_reclaim:,.0f} ms during the reclaim"
-            yield Row(figure, result, f"p99 {target} ms", p99 <= target, in_readme=not prefix)
+            result = f"p50 {p50:,.0f} ms, p99 {p99:,.0f} ms; p99 {during_reclaim:,.0f} ms during a reclaim"
+            is_headline = key == "submit_to_bound" and not prefix
+            yield Row(figure, result, f"p99 {target} ms", p99 <= target, is_headline)
         excess = run["reclaim_excess_s"]
         unbound = run["owed_unbound"]
         result = f"timed out: {unbound:,} still waited after {excess:.0f} s" if unbound else f"{excess:.1f} s"
-        figure = "The same fleet: reclaim for 1,000 jobs, time beyond delay and grace period"
-        yield Row(figure, result, "5 s", excess <= 5, in_readme=not prefix)
+        figure = f"Reclaim for 1,000 jobs, beyond its delay and grace period, with {queued:,} waiting gangs"
+        yield Row(figure, result, "5 s", excess <= 5)
         result = "{wasted_preemptions:,} of {preemptions:,}".format_map(run)
         met = run["wasted_preemptions"] == 0 and run["preemptions"] > 0
-        yield Row("The same fleet: wasted preemptions", result, "0", met, in_readme=not prefix)
+        yield Row(f"Wasted preemptions, with {queued:,} waiting gangs", result, "0", met)
 
 
 def ingest(data: Any) -> Iterator[Row]:
@@ -56,24 +58,26 @@ def ingest(data: Any) -> Iterator[Row]:
     plain_size = plain["bytes_per_changed_field"]
     result = f"{plain_rate:.1f} million, and {plain_size:.2f} bytes"
     met = plain_rate <= rate and plain_size >= size
-    yield Row("Both without bincode, as 0.2.0 sends them", result, "bincode is no worse", met, in_readme=False)
+    yield Row("Both figures without bincode", result, "bincode is no worse", met)
 
 
 def plan(data: Any) -> Iterator[Row]:
     for nodes, target in [(5_000, 10_000), (125_000, 5_000)]:
         key = f"bindings_per_s_{nodes}"
-        figure = f"Committed bindings per second, 3 replicas, {nodes:,} nodes, 100,000 queued, mock runtime"
-        result = f"{data[key]:,.0f}; one replica {data['one_replica_' + key]:,.0f}"
+        figure = f"Placements per second on {nodes:,} nodes with free capacity and 100,000 queued pods (mock runtime)"
+        result = f"{data[key]:,.0f}"
         if baseline := data.get("kube_scheduler_" + key):
             result += f"; kube-scheduler {baseline:,.0f}"
-        yield Row(figure, result, f"{target:,}", data[key] >= target, in_readme=nodes == 5_000)
+        yield Row(figure, result, f"{target:,}", data[key] >= target, is_headline=nodes == 5_000)
+        yield Row(f"{figure}, one coordinator", f"{data['one_replica_' + key]:,.0f}", "none", met=True)
     result = (
         "p50 {submit_to_bound_p50_ms:.1f} ms, p99 {submit_to_bound_p99_ms:.1f} ms; kube-scheduler "
         "{kube_scheduler_submit_to_bound_p50_ms:.1f} and {kube_scheduler_submit_to_bound_p99_ms:.0f} ms"
     ).format_map(data)
-    yield Row("Submission to binding, at 100 per second", result, "p99 20 ms", data["submit_to_bound_p99_ms"] <= 20)
+    figure = "Submission to placement with free capacity, at 100 per second (mock runtime)"
+    yield Row(figure, result, "p99 20 ms", data["submit_to_bound_p99_ms"] <= 20, is_headline=True)
     api = data["api_p99_ms"]
-    yield Row("The API's part of that", f"p99 {api:.1f} ms", "p99 10 ms", api <= 10, in_readme=False)
+    yield Row("The API's part of a submission, at 100 per second", f"p99 {api:.1f} ms", "p99 10 ms", api <= 10)
 
 
 def durable(data: Any) -> Iterator[Row]:
@@ -86,17 +90,18 @@ def durable(data: Any) -> Iterator[Row]:
         rounds = [data[f"{side}_per_s_each_round"] for side in (ours, etcd)]
         if max(map(min, rounds)) <= min(map(max, rounds)):
             result += ", but the rounds overlap"
-        figure = f"Durable submissions per second, 3 replicas, {clients}"
-        yield Row(figure, result, "etcd's rate", ratio >= 1, in_readme=not suffix)
+        figure = f"Durable submissions per second, {clients}"
+        yield Row(figure, result, "etcd's rate", ratio >= 1, is_headline=not suffix)
     rate = data["list_per_s"]
     rounds = data["list_per_s_each_round"]
     result = f"{rate:,.0f}; rounds from {min(rounds):,.0f} to {max(rounds):,.0f}"
-    yield Row("Workloads per second in lists", result, "30,000", rate >= 30_000, in_readme=False)
+    yield Row("Workloads per second in lists", result, "30,000", rate >= 30_000)
 
 
 def failover(data: Any) -> Iterator[Row]:
-    figure = f"Leader killed: time to the next placement, {data['tries']} tries"
-    yield Row(figure, f"p50 {data['p50_ms']:.0f} ms, max {data['max_ms']:.0f} ms", "max 1 s", data["max_ms"] <= 1000)
+    figure = f"Time from killing the leader to the next placement, {data['tries']} tries"
+    result = f"p50 {data['p50_ms']:.0f} ms, max {data['max_ms']:.0f} ms"
+    yield Row(figure, result, "max 1 s", data["max_ms"] <= 1000, is_headline=True)
 
 
 def footprint(data: Any) -> Iterator[Row]:
@@ -120,7 +125,6 @@ def quality(data: Any) -> Iterator[Row]:
             f"to the upper bound ({trace['bound']:.2f}%)",
             "80% of the way",
             trace["closed"] >= 0.8,
-            in_readme=name == "default",
         )
 
 
@@ -134,26 +138,35 @@ def landing(data: Any) -> Iterator[Row]:
     yield Row("Pods off their planned node, and partly started gangs", result.format_map(data), "0 and 0", met)
 
 
+def weighted_wait_s(run: Any) -> float:
+    """Returns the mean wait, with each job weighted by its GPUs."""
+    sizes = [(int(gpus) * size["jobs"], size["mean_wait_s"]) for gpus, size in run["by_gpus"].items()]
+    return sum(weight * wait for weight, wait in sizes) / sum(weight for weight, _ in sizes)
+
+
 def waits(data: Any) -> Iterator[Row]:
     baselines = [run for run in data["runs"] if run["policy"] != "tidewater"]
-    wait = min(run["mean_wait_s"] for run in baselines)
-    slowdown = min(run["mean_slowdown"] for run in baselines)
-    for run in data["runs"]:
-        if run["order"] == "leastServed":
-            times = "declared" if run["declared"] else "unknown"
+    ours = [run for run in data["runs"] if run["policy"] == "tidewater"]
+    measures: list[tuple[str, Callable[[Any], float], str]] = [
+        ("Mean wait", lambda run: run["mean_wait_s"] / 3600, " h"),
+        ("Mean wait weighted by GPUs", lambda run: weighted_wait_s(run) / 3600, " h"),
+        ("Mean slowdown", lambda run: run["mean_slowdown"], ""),
+    ]
+    for order, setting in [("submitted", "the default order"), ("leastServed", "`order: leastServed`")]:
+        unknown, declared = sorted((run for run in ours if run["order"] == order), key=lambda run: run["declared"])
+        for name, measure, unit in measures:
+            best = min(map(measure, baselines))
             yield Row(
-                f"Mean wait and slowdown, Philly trace, {data['jobs']:,} jobs on 296 GPUs, run times {times}",
-                f"{run['mean_wait_s'] / 3600:.0f} h and {run['mean_slowdown']:.0f}; "
-                f"best baseline {wait / 3600:.0f} h and {slowdown:.0f}",
+                f"{name}, Philly trace, {data['jobs']:,} jobs on 296 GPUs, {setting}",
+                f"{measure(unknown):,.0f}{unit}, or {measure(declared):,.0f}{unit} with declared run times; "
+                f"best baseline {best:,.0f}{unit}",
                 "below all baselines",
-                run["mean_wait_s"] < wait and run["mean_slowdown"] < slowdown,
-                in_readme=not run["declared"],
+                max(measure(unknown), measure(declared)) < best,
             )
 
 
 def array(data: Any) -> Iterator[Row]:
-    profile = data["about"]["profile"]
-    figure = f"Submitting an array of {data['tasks']:,} tasks, 3 replicas, profile `{profile}`, slowest of 10"
+    figure = f"Submitting an array of {data['tasks']:,} tasks, 3 replicas, slowest of 10"
     yield Row(figure, f"{data['submit_ms']:.0f} ms", "200 ms", data["submit_ms"] <= 200)
     result = "{resident_bytes_per_waiting_task:.1f} resident, {stored_bytes_per_waiting_task:.1f} stored"
     yield Row("Bytes per waiting task", result.format_map(data), "100", data["bytes_per_waiting_task"] <= 100)
@@ -163,30 +176,28 @@ def array(data: Any) -> Iterator[Row]:
         "{resident_bytes_per_ended_task:,.0f} resident, {stored_bytes_per_ended_task:,.0f} stored"
     ).format_map(data)
     met = data["late_tasks_per_s"] >= data["early_tasks_per_s"] / 2
-    yield Row(figure, result, "the last at least half as fast", met, in_readme=False)
+    yield Row(figure, result, "the last at least half as fast", met)
 
 
 def code(data: Any) -> Iterator[Row]:
-    profile = data["about"]["profile"]
     for prefix, size in [("", "2,000 files and 50 MB"), ("large_", "20,000 files and 500 MB")]:
         added = data[f"{prefix}added_p50_ms"]
-        figure = f"Time that local code adds to a pod's start after one changed line, {size}, profile `{profile}`"
+        figure = f"Time that local code adds to a pod's start after one changed line, {size}"
         result = f"p50 {added:,.0f} ms; the CLI takes {data[f'{prefix}submit_p50_ms']:,.0f} ms of it"
-        yield Row(figure, result, "2,000 ms for the smaller", added <= 2000, in_readme=not prefix)
+        yield Row(figure, result, "2,000 ms for the smaller", added <= 2000)
 
 
 def history(data: Any) -> Iterator[Row]:
-    profile = data["about"]["profile"]
-    figure = f"Usage of 30 days, out of a year of {data['attempts']:,} synthetic attempts, profile `{profile}`"
+    figure = f"Usage of 30 days, out of a year of {data['attempts']:,} synthetic attempts"
     result = "p99 {usage_p99_ms:,.0f} ms; of the whole year {usage_of_year_p99_ms:,.0f} ms".format_map(data)
     yield Row(figure, result, "p99 500 ms", max(data["usage_p99_ms"], data["usage_of_year_p99_ms"]) <= 500)
     for figure, key, target in [
         ("Past capacity of 10,000 nodes", "capacity_p99_ms", 200),
         (f"The console's slowest view, with {data['workloads']:,} workloads", "page_p99_ms", 300),
     ]:
-        yield Row(figure, f"p99 {data[key]:,.0f} ms", f"p99 {target} ms", data[key] <= target, in_readme=False)
+        yield Row(figure, f"p99 {data[key]:,.0f} ms", f"p99 {target} ms", data[key] <= target)
     result = "{disk_mib:,.0f} MiB, of which samples {samples_mib:,.0f} MiB".format_map(data)
-    yield Row("A replica's disk after that year, without logs", result, "none", met=True, in_readme=False)
+    yield Row("A replica's disk after that year, without logs", result, "none", met=True)
 
 
 SPAN_AND_WAIT = ("mean_span", "mean_wait_s")
@@ -201,50 +212,113 @@ def topology(data: Any) -> Iterator[Row]:
         result = "{:.2f} domains and {:,.0f} s; Kueue's rule {:.2f} and {:,.0f} s".format(*ours, *theirs)
         result += f"; standard error of the difference {data[f'{key}_extra_wait_error_s']:.0f} s"
         met = all(own <= other for own, other in zip(ours, theirs, strict=True))
-        yield Row(f"Mean span and wait on {network}, 90% load", result, "no worse", met, in_readme=False)
+        yield Row(f"Mean span and wait on {network}, 90% load", result, "no worse", met)
 
 
 def scale_up(data: Any) -> Iterator[Row]:
-    figure = "Eight simulated nodes from zero with the real Karpenter: time until all pods run, profile `test`"
+    figure = "Eight simulated nodes from zero with the real Karpenter: time until all pods run"
     result = f"{data['start_s']:.1f} s; a plain Job {data['plain_start_s']:.1f} s"
-    yield Row(figure, result, "5 s more", data["added_s"] <= 5, in_readme=False)
+    yield Row(figure, result, "5 s more", data["added_s"] <= 5)
     figure = "Surplus nodes after killing leader and agent, and gangs that consolidation evicts"
     faults = (data["surplus_nodes"], data["gangs_evicted"])
-    yield Row(figure, "{} and {}".format(*faults), "0 and 0", faults == (0, 0), in_readme=False)
+    yield Row(figure, "{} and {}".format(*faults), "0 and 0", faults == (0, 0))
     figure = "Start in a second cluster if the first has 5 of 8 nodes; timeout 45 s, boot 10 s"
     start = data["second_cluster_start_s"]
-    yield Row(figure, f"{start:.0f} s", "65 s", start <= 65, in_readme=False)
+    yield Row(figure, f"{start:.0f} s", "65 s", start <= 65)
 
 
 def load(name: str) -> Any:
     return json.loads((ROOT / "bench/results" / f"{name}.json").read_text(encoding="utf-8"))
 
 
-def table(*, all_rows: bool) -> str:
-    text = "| Benchmark | Figure | Measured | Target | Met |\n|---|---|---|---|---|\n"
-    first = (full, ingest, plan, durable, failover, footprint, quality, landing, topology)
-    for benchmark in (*first, scale_up, waits, array, code, history):
-        name = benchmark.__name__.replace("_", "-")
-        for row in benchmark(load(name)):
-            if all_rows or row.in_readme:
-                met = "yes" if row.met else "**no**"
-                text += f"| `{name}` | {row.figure} | {row.result} | {row.target} | {met} |\n"
+# The benchmarks with a headline figure. `bench/headline` runs them.
+HEADLINE = (plan, full, durable, failover)
+OTHERS = (ingest, footprint, quality, landing, topology, scale_up, waits, array, code, history)
+HEADLINE_PROFILE = "dist"
+
+
+def name_of(benchmark: Callable[[Any], Iterator[Row]]) -> str:
+    return benchmark.__name__.replace("_", "-")
+
+
+def headline_problem(runs: dict[str, Any]) -> str | None:
+    """Returns the reason why runs with these conditions can't share the headline table."""
+    first_name, first = next(iter(runs.items()))
+    for name, about in runs.items():
+        if about["commit"].endswith("-dirty"):
+            return f"`{name}` was measured with uncommitted changes"
+        if about["command"] != f"cargo run --profile {HEADLINE_PROFILE} -p bench -- {name} --save":
+            return f"`{name}` was not measured with its default settings in the profile {HEADLINE_PROFILE}"
+        for key in ("commit", "machine", "rustc"):
+            if about[key] != first[key]:
+                return f"`{name}` has another {key} than `{first_name}`"
+    return None
+
+
+def verdict(row: Row) -> str:
+    if row.target == "none":
+        return ""
+    return "yes" if row.met else "**no**"
+
+
+def headline_table(method: str) -> str:
+    runs = {name_of(benchmark): load(name_of(benchmark))["about"] for benchmark in HEADLINE}
+    if problem := headline_problem(runs):
+        sys.exit(f"The headline figures don't belong together: {problem}. Measure them all with bench/headline.")
+    machine = next(iter(runs.values()))["machine"]
+    text = (
+        f"All figures are from one run of one commit, with three coordinators, on {machine['cores']} cores of an "
+        f"{machine['cpu']} that servers and clients share. {method}\n\n"
+        "| Figure | Measured | Target | Met |\n|---|---|---|---|\n"
+    )
+    for benchmark in HEADLINE:
+        for row in benchmark(load(name_of(benchmark))):
+            if row.is_headline:
+                text += f"| {row.figure} | {row.result} | {row.target} | {verdict(row)} |\n"
     return text
+
+
+def table_of_others() -> str:
+    text = "| Benchmark | Figure | Measured | Target | Met | CPU, profile |\n|---|---|---|---|---|---|\n"
+    for benchmark in HEADLINE + OTHERS:
+        name = name_of(benchmark)
+        data = load(name)
+        cpu = "Xeon" if "Xeon" in data["about"]["machine"]["cpu"] else data["about"]["machine"]["cpu"]
+        conditions = f"{cpu}, `{data['about']['profile']}`"
+        for row in benchmark(data):
+            if not row.is_headline:
+                text += f"| `{name}` | {row.figure} | {row.result} | {row.target} | {verdict(row)} | {conditions} |\n"
+    return text
+
+
+def with_tables(page: str, current: str, tables: list[str]) -> str:
+    first, *parts = current.split(BEGIN)
+    if len(parts) != len(tables) or not all(END in part for part in parts):
+        sys.exit(f"{page} needs the lines {BEGIN.strip()} and {END} around each of its {len(tables)} tables")
+    filled = (f"{BEGIN}\n{table}\n{END}{part.partition(END)[2]}" for table, part in zip(tables, parts, strict=True))
+    return first + "".join(filled)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--check", action="store_true", help="write nothing, and fail if a table is outdated")
-    check = parser.parse_args().check
-    for page, content in [("README.md", table(all_rows=False)), ("bench/README.md", table(all_rows=True))]:
+    parser.add_argument("--list-headline", action="store_true", help="print the benchmarks with a headline figure")
+    options = parser.parse_args()
+    if options.list_headline:
+        print(*map(name_of, HEADLINE))
+        return
+    pages = {
+        "README.md": [headline_table("[Benchmarks](bench/README.md) has the methods, and all other figures.")],
+        "bench/README.md": [
+            headline_table(f"They come from the benchmarks {', '.join(f'`{name_of(one)}`' for one in HEADLINE)}."),
+            table_of_others(),
+        ],
+    }
+    for page, tables in pages.items():
         current = (ROOT / page).read_text(encoding="utf-8")
-        before, _, rest = current.partition(BEGIN)
-        _, found, after = rest.partition(END)
-        if not found:
-            sys.exit(f"{page} needs the lines {BEGIN.strip()} and {END} around its table")
-        expected = f"{before}{BEGIN}\n{content}\n{END}{after}"
+        expected = with_tables(page, current, tables)
         if current != expected:
-            if check:
+            if options.check:
                 sys.exit(f"{page} differs from bench/results: run bench/tables.py")
             (ROOT / page).write_text(expected, encoding="utf-8")
 

@@ -109,7 +109,7 @@ pub enum Command {
     Dashboard(commands::dashboard::Args),
     /// Keep workloads in the queue, and stop those that run
     Hold(commands::hold::Args),
-    /// Let held or suspended workloads run
+    /// Let workloads run that are on hold or suspended
     Release(commands::hold::Args),
     /// Cancel workloads and keep their records
     Cancel(commands::cancel::Args),

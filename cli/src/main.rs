@@ -80,7 +80,7 @@ fn main() -> ExitCode {
 const DEFAULT_LOG_FILTER: &str =
     "error,access=warn,api::sign_in=warn,agent::kube::leadership=info,coordinator::identity::workload_tokens=info";
 
-/// The events of the federation (docs/concepts/failures.md), which a coordinator logs as well.
+/// The events of the federation (docs/reference/failures.md), which a coordinator logs as well.
 const EVENTS: &str = "coordinator::run::event_log=info";
 
 /// The state of the connections to coordinators, which an agent logs as well.

@@ -10,7 +10,7 @@ use crate::server::{PATIENCE_TO_CHANGE, connect};
 /// Arguments of both commands.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-A running workload that is held gets SIGTERM and its grace period, and starts again after its release. It keeps its position in the \
+A running workload that is put on hold gets SIGTERM and its grace period, and starts again after its release. It keeps its position in the \
 queue and its retries. Finished tasks of an array stay finished.")]
 pub struct Args {
     /// Workloads or arrays

@@ -113,7 +113,7 @@ pub struct Inline {
     /// elsewhere
     #[arg(long, value_name = "TIME")]
     failover_after: Option<Span>,
-    /// Delete the record this long after the end, such as 7d [default: keep it]
+    /// Delete the record this long after the end, such as 7d [default: the retention]
     #[arg(long, value_name = "TIME")]
     ttl_after_finished: Option<Span>,
     /// Run only in the cluster of this workload of the same namespace

@@ -29,7 +29,7 @@ pub fn text(response: &CapacityAnswer, out: &Out) -> String {
 }
 
 fn node_groups(groups: &[NodeGroupStatus], out: &Out) -> String {
-    let mut columns = vec!["CLUSTER", "NODE GROUP", "GPU", "#GPUS/NODE", "SPOT", "#NODES", "#HELD", "#INCOMING"];
+    let mut columns = vec!["CLUSTER", "NODE GROUP", "GPU", "#GPUS/NODE", "SPOT", "#NODES", "#EARMARKED", "#INCOMING"];
     columns.extend(["#POSSIBLE", "#MAX", "#PRICE/H", "#BOOT"]);
     let mut table = Table::new(&columns);
     let mut obstacles = vec![];

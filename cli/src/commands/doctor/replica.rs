@@ -11,7 +11,7 @@ use super::survey::{SYNCHRONIZE, Survey};
 const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 /// The remedy for replicas that are down or cut off.
 pub const RECONNECT: &str = "Start the missing replicas, and let them reach each other on UDP. Their logs name rejected \
-                             certificates. For a lost disk, see docs/tasks/restore.md";
+                             certificates. For a lost disk, see docs/tasks/upkeep.md";
 
 /// A response that no coordinator sent.
 #[derive(Debug, thiserror::Error)]

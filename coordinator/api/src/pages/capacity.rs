@@ -106,8 +106,17 @@ fn growth(groups: &[NodeGroupStatus]) -> Markup {
             }
         }
     };
-    let columns =
-        ["Group", "GPUs", "#Nodes", "#Held", "#Incoming", "#Possible", "#Price", "#Boot time", "Why it can't grow"];
+    let columns = [
+        "Group",
+        "GPUs",
+        "#Nodes",
+        "#Earmarked",
+        "#Incoming",
+        "#Possible",
+        "#Price",
+        "#Boot time",
+        "Why it can't grow",
+    ];
     forms::table("Node groups", &columns, &rows)
 }
 

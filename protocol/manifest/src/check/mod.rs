@@ -115,7 +115,7 @@ pub fn warnings(spec: &WorkloadSpec) -> Vec<SpecError> {
     let ignored = conf.filter(|(name, value)| SIZE_PROPERTIES.contains(&name.as_str()) && *value != "false");
     let warning = |(name, _)| SpecError {
         field: format!("spec.spark.conf[{name:?}]"),
-        problem: "only spec.spark.driver and spec.spark.executors decide what is reserved: set it there".into(),
+        problem: "only spec.spark.driver and spec.spark.executors decide what is requested: set it there".into(),
     };
     let of_template = spec.pod_template.iter().flat_map(|template| template.warnings());
     ignored.map(warning).chain(launcher::warnings(spec)).chain(of_template).chain(small_shared_memory(spec)).collect()

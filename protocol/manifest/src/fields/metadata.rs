@@ -101,7 +101,7 @@ const KEYS: Table = Table {
         changed(
             "gpu-fraction* gpu-memory volcano.sh/vgpu-*",
             is_set,
-            "it reserves no share of a GPU in Tidewater: request nvidia.com/gpu: 1, and select a \
+            "it requests no share of a GPU in Tidewater: request nvidia.com/gpu: 1, and select a \
              nvidia.com/gpu.product that ends in -SHARED",
         ),
         changed(

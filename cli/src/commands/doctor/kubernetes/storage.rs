@@ -36,7 +36,7 @@ pub async fn check(cluster: &Cluster, installed: &Installation, nodes: &[Node]) 
     for claim in claims.iter().filter(|claim| claim.status.phase != "Bound") {
         let finding = match claim.spec.storage_class_name.as_deref() {
             _ if claim.status.phase == "Lost" => {
-                Check::Storage.error("the claim has lost its volume", "Replace the disk (docs/tasks/restore.md)")
+                Check::Storage.error("the claim has lost its volume", "Replace the disk (docs/tasks/upkeep.md)")
             }
             None if !has_default => {
                 Check::Storage.error("the claim is pending, because there is no default storage class", &set_default)

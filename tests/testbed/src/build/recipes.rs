@@ -122,9 +122,11 @@ impl Module {
     /// Returns the arguments of `go build` before `-o`.
     pub(super) fn flags(&self) -> Vec<&'static str> {
         // The linker would drop debug information anyway. Optimisation slows a build, and pays only in the programs
-        // that every request passes through, and in the standard library, which all programs then share.
+        // that every request passes through, in those that benchmarks time, and in the standard library, which all
+        // programs then share.
         let compiler: &[&str] = match self.name {
             "etcd" | "kubernetes" => &["-gcflags=all=-dwarf=0"],
+            "kwok" | "karpenter" => &["-gcflags=all=-dwarf=0 -l", "-gcflags=std=-dwarf=0"],
             _ => &["-gcflags=all=-dwarf=0 -N -l", "-gcflags=std=-dwarf=0"],
         };
         [&["-mod=readonly", "-trimpath", "-buildvcs=false"], compiler, &["-ldflags", self.linker]].concat()

@@ -15,7 +15,9 @@ copy of `examples` and its own `tidewater dev`.
 
 import os
 import re
+import select
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
@@ -54,19 +56,20 @@ def blocks(text):
 
 def steps(page):
     found = []
-    previous = None
+    follows_program = False
     for language, body in blocks(page.read_text()):
+        is_program = language == "python" and body.startswith("import tidewater")
         if language == "console":
             for part in re.split(r"^\$ ", body, flags=re.MULTILINE)[1:]:
                 command, *expected = part.splitlines()
                 found.append(Step(command, expected))
-        elif language == "python" and body.startswith("import tidewater"):
+        elif is_program:
             found.append(Step(f"python3 - <<'END'\n{body}END", []))
-        elif language == "text" and previous == "python":
+        elif language == "text" and follows_program:
             found[-1].expected = body.splitlines()
         elif page in FIRST_PAGES:
             check_block_that_does_not_run(language, body)
-        previous = language
+        follows_program = is_program
     return found
 
 
@@ -108,8 +111,21 @@ class Shell:
         environment["PATH"] = f"{wrapper.parent}:{environment['PATH']}"
         environment["XDG_DATA_HOME"] = str(folder / "data")
         environment["XDG_CONFIG_HOME"] = str(folder / "config")
+        # `tidewater dev` would add this machine's own GPUs to the fleet, so it gets a library that it can't load.
+        for name in ("libnvidia-ml.so", "libnvidia-ml.so.1"):
+            (wrapper.parent / name).touch()
+        environment["LD_LIBRARY_PATH"] = ":".join(
+            filter(None, [str(wrapper.parent), os.environ.get("LD_LIBRARY_PATH")])
+        )
+        pipe = subprocess.PIPE
         self.bash = subprocess.Popen(
-            ["bash"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, cwd=folder / "checkout", env=environment
+            ["bash"],
+            stdin=pipe,
+            stdout=pipe,
+            text=True,
+            cwd=folder / "checkout",
+            env=environment,
+            start_new_session=True,
         )
 
     def run(self, command):
@@ -118,6 +134,9 @@ class Shell:
         output = self.folder / f"output-{self.count}"
         self.bash.stdin.write(f"{{ {command}\n}} >'{output}' 2>&1 </dev/null; echo $?\n")
         self.bash.stdin.flush()
+        if not select.select([self.bash.stdout], [], [], TIMEOUT_S)[0]:
+            os.killpg(self.bash.pid, signal.SIGTERM)
+            raise Mismatch(f"`{command}` did not end\nIts output:\n{output.read_text()}")
         return int(self.bash.stdout.readline()), output
 
     def follow(self, step):

@@ -15,10 +15,10 @@ pub fn tutorial_works_as_written(test_env: &TestEnvironment) -> anyhow::Result<T
 pub fn readme_and_task_pages_work_as_written(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     let laptop = Laptop::of(test_env, &[]);
     laptop.run(FROM_WHEEL)?;
-    laptop.run(&format!(
-        r#"mapfile -t pages < <(grep -lE '^ *(```console|import tidewater)' "$REPOSITORY"/docs/tasks/*.md)
-        PATH=$PWD/venv/bin:$PATH {FOLLOW} "$REPOSITORY/README.md" "${{pages[@]}}""#
-    ))?;
+    let task_pages = laptop.run(r#"grep -lE '^ *(```console|import tidewater)' "$REPOSITORY"/docs/tasks/*.md"#)?;
+    for page in ["$REPOSITORY/README.md"].into_iter().chain(task_pages.lines()) {
+        laptop.run(&format!(r#"PATH=$PWD/venv/bin:$PATH {FOLLOW} "{page}""#))?;
+    }
     Ok(TestResult::Passed)
 }
 

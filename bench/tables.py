@@ -267,7 +267,7 @@ def headline_table(method: str) -> str:
         sys.exit(f"The headline figures don't belong together: {problem}. Measure them all with bench/headline.")
     machine = next(iter(runs.values()))["machine"]
     text = (
-        f"All figures are from one run of one commit, with three coordinators, on {machine['cores']} cores of an "
+        f"All figures are from one commit, with three coordinators, on {machine['cores']} cores of an "
         f"{machine['cpu']} that servers and clients share. {method}\n\n"
         "| Figure | Measured | Target | Met |\n|---|---|---|---|\n"
     )

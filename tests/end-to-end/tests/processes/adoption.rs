@@ -13,7 +13,8 @@ use super::environment::{TIMEOUT, TestEnvironment};
 use super::federation::free_port;
 use super::install::{IMAGE, hello};
 use super::program::tidewater;
-use super::workstation::{CLUSTERS, CREATE_TOKEN, Jobs, Workstation, blocks, commands, current_image};
+use super::task_pages::{blocks, commands};
+use super::workstation::{CLUSTERS, CREATE_TOKEN, Jobs, Workstation, current_image};
 use crate::TestResult;
 
 const PAGE: &str = "kustomize.md";

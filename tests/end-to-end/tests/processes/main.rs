@@ -80,6 +80,7 @@ mod schedules;
 mod shares;
 mod sign_in;
 mod takeover;
+mod task_pages;
 mod tokens;
 mod torch;
 mod upgrades;

@@ -12,7 +12,8 @@ use super::deploy::NAMESPACE;
 use super::environment::{TIMEOUT, TestEnvironment, wait_for};
 use super::install::{forward, give_disks, hello};
 use super::program::tidewater;
-use super::workstation::{CLUSTERS, CREATE_TOKEN, FEDERATION, Jobs, REGISTRY, WHOLE, Workstation, attempts, commands};
+use super::task_pages::commands;
+use super::workstation::{CLUSTERS, CREATE_TOKEN, FEDERATION, Jobs, REGISTRY, WHOLE, Workstation, attempts};
 use crate::TestResult;
 
 /// If this variable is set, the upgrade replaces all pods while Ray and Spark run, which takes some minutes more.

@@ -12,6 +12,7 @@ use super::environment::{MARK, TIMEOUT, TestEnvironment, wait_for};
 use super::federation::free_port;
 use super::planes::runtime;
 use super::program::{CommandResult, Program};
+use super::task_pages::example_with;
 use crate::TestResult;
 
 /// A user of the CLI, with a home of their own.
@@ -87,10 +88,7 @@ pub fn browser() -> anyhow::Result<reqwest::Client> {
 
 /// Writes the bindings of `docs/tasks/access.md`.
 fn write_bindings(test_env: &TestEnvironment) -> anyhow::Result<()> {
-    let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/tasks/access.md"))?;
-    let block = manual.split("```").find(|block| block.contains("kind: AccessBinding")).context("no bindings")?;
-    let unindented = block.trim_start_matches("yaml").replace("\n   ", "\n");
-    test_env.write("bindings.yaml", &unindented).map(drop)
+    test_env.write("bindings.yaml", &example_with("access.md", "yaml", "kind: AccessBinding")?).map(drop)
 }
 
 /// Starts `dev --secure` with the manual's bindings. Returns it with its URL and its admin.

@@ -14,7 +14,7 @@ use testbed::{Component, ControlPlane, Image, Images, NodeSettings, Settings, To
 
 use super::api::Api;
 use super::balancer;
-use super::deploy::{Kubectl, NAMESPACE, folder};
+use super::deploy::{Kubectl, NAMESPACE};
 use super::environment::{MARK, TIMEOUT, TestEnvironment};
 use super::install::{batch, forward, give_disks, image_as, tell};
 use super::planes::{programs, runtime};
@@ -31,26 +31,6 @@ pub const FEDERATION: &str = "home/.config/tidewater/federation";
 pub const CREATE_TOKEN: &str = "tidewater token create test --group tidewater:admins > token";
 /// The time limit for the commands of a section on a busy machine, and for Ray and Spark.
 pub const WHOLE: Duration = Duration::from_secs(900);
-
-/// Returns the shell blocks between a heading of a page in `docs/tasks` and the next heading.
-pub fn commands(page: &str, heading: &str) -> anyhow::Result<String> {
-    blocks(page, heading, "sh")
-}
-
-/// Returns the lines of the blocks in one language, without the indentation that they have in numbered steps.
-pub fn blocks(page: &str, heading: &str, language: &str) -> anyhow::Result<String> {
-    let text = std::fs::read_to_string(folder().join("../docs/tasks").join(page))?;
-    let (_, rest) = text.split_once(&format!("{heading}\n")).with_context(|| format!("{page} lacks {heading:?}"))?;
-    let section = rest.split("\n##").next().unwrap_or(rest);
-    let all_blocks = section.split("```").skip(1).step_by(2);
-    let mut lines = Vec::new();
-    for block in all_blocks.filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n')) {
-        let (body, indentation) = block.rsplit_once('\n').unwrap_or((block, ""));
-        lines.extend(body.lines().map(|line| line.strip_prefix(indentation).unwrap_or(line)));
-    }
-    ensure!(!lines.is_empty(), "{page} has no {language} block after {heading:?}");
-    Ok(lines.join("\n"))
-}
 
 /// Returns the reference of this build's image in the registry.
 pub fn current_image() -> String {

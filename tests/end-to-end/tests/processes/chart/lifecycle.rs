@@ -7,11 +7,12 @@ use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 use testbed::{ControlPlane, FakeNodes, Settings, Tool};
 
-use super::{Shell, clouds, examples, has, id, with_helm};
+use super::{Shell, clouds, has, id, with_helm};
 use crate::TestResult;
 use crate::deploy::{Kubectl, NAMESPACE};
 use crate::environment::{TIMEOUT, TestEnvironment, wait_for};
 use crate::planes::{programs, runtime};
+use crate::task_pages::example_with;
 
 const DATA: &str = "namespaces,persistentvolumeclaims,jobs";
 const INSTALLATION: &str = "statefulsets,deployments,daemonsets,services,persistentvolumeclaims,configmaps";
@@ -48,12 +49,6 @@ pub fn adopts_kustomize_installations(test_env: &TestEnvironment) -> anyhow::Res
     })
 }
 
-/// Returns the example of the manual that contains this text.
-fn documented(language: &str, text: &str) -> anyhow::Result<String> {
-    let example = examples("helm.md", language)?.into_iter().find(|example| example.contains(text));
-    example.with_context(|| format!("helm.md has no example with {text}"))
-}
-
 impl Cluster<'_> {
     fn list(&self, kinds: &str) -> anyhow::Result<Vec<Value>> {
         let mut items: Vec<Value> = serde_json::from_value(self.kubectl.get(&[kinds, "-A"])?["items"].take())?;
@@ -86,12 +81,12 @@ impl Cluster<'_> {
 
     fn adopt(&self) -> anyhow::Result<()> {
         let shell = self.shell;
-        let review = documented("sh", "kubectl diff")?;
+        let review = example_with("helm.md", "sh", "kubectl diff")?;
         shell.test_env.write("values.yaml", "coordinator: {enabled: true, storage: {className: other}}")?;
         shell.expect(2, &review)?.says("updates to statefulset spec")?;
-        shell.test_env.write("values.yaml", &documented("yaml", "existingConfigMap")?)?;
+        shell.test_env.write("values.yaml", &example_with("helm.md", "yaml", "existingConfigMap")?)?;
         shell.expect(1, &review)?.prints("--access=/access/access.yaml")?;
-        let mut hand_over = documented("sh", "--take-ownership")?;
+        let mut hand_over = example_with("helm.md", "sh", "--take-ownership")?;
         if shell.run("helm version --short")?.starts_with("v3") {
             hand_over = hand_over.replace("--server-side=false", "");
         }
@@ -139,8 +134,8 @@ impl Cluster<'_> {
             json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name}, "spec": spec})
         });
         self.kubectl.give(&["create", "-f", "-"], &volumes)?;
-        self.shell.test_env.write("east.yaml", &documented("yaml", "cluster: east")?)?;
-        let install = documented("sh", "create secret")?;
+        self.shell.test_env.write("east.yaml", &example_with("helm.md", "yaml", "cluster: east")?)?;
+        let install = example_with("helm.md", "sh", "create secret")?;
         self.shell.run(&format!("{} --set coordinator.replicas=1", install.trim_end()))?;
         self.shell.run(&format!("{UPGRADE} --set coordinator.zoneSpread=required"))?;
         wait_for("coordinators in three zones", TIMEOUT, || {

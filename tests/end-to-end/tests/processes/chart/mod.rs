@@ -114,10 +114,3 @@ fn includes(actual: &Value, expected: &Value) -> bool {
         _ => actual == expected,
     }
 }
-
-/// Returns the code blocks in one language from a page of `docs/tasks`.
-fn examples(page: &str, language: &str) -> anyhow::Result<Vec<String>> {
-    let text = std::fs::read_to_string(folder().join("../docs/tasks").join(page))?;
-    let blocks = text.split("```").skip(1).step_by(2);
-    Ok(blocks.filter_map(|block| block.strip_prefix(language)).map(str::to_owned).collect())
-}

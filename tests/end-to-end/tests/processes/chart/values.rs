@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use anyhow::{Context, ensure};
 use serde_json::Value;
 
-use super::{AGENT, COORDINATOR, Manifests, NODE, Shell, TEMPLATE, examples, has, id, with_helm};
+use super::{AGENT, COORDINATOR, Manifests, NODE, Shell, TEMPLATE, has, id, with_helm};
 use crate::TestResult;
 use crate::environment::TestEnvironment;
+use crate::task_pages::examples;
 
 pub fn kustomize_folders_are_current(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     with_helm(test_env, |shell| {

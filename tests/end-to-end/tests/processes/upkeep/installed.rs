@@ -6,7 +6,8 @@ use serde_json::json;
 use crate::TestResult;
 use crate::environment::{TIMEOUT, TestEnvironment};
 use crate::install::{give_disks, hello};
-use crate::workstation::{CLUSTERS, CREATE_TOKEN, Jobs, Workstation, commands};
+use crate::task_pages::commands;
+use crate::workstation::{CLUSTERS, CREATE_TOKEN, Jobs, Workstation};
 
 pub fn as_written(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     let install =

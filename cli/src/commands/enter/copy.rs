@@ -199,7 +199,8 @@ impl Copier<'_> {
             }
         };
         let end = Box::pin(self.client.exec(&self.key, options)).await?.run(&mut input, receive).await?;
-        let code = exit_code(end, &self.key).context("the copy needs `tar` in the image, and may be incomplete")?;
+        let effect = if end.is_some() { "the copy needs `tar` in the image" } else { "the copy may be incomplete" };
+        let code = exit_code(end, &self.key).context(effect)?;
         Ok((code, String::from_utf8_lossy(&errors).trim().replace('\n', "; ").replace(char::is_control, " ")))
     }
 

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use code_archive::Index;
 use engine::Phase;
 use engine::state::State;
+use engine::state::Workload;
 use protocol::code::ContentKind;
 use protocol::codec::{CodecError, decode_record, encode_record};
 use protocol::ids::{LogIndex, ReplicaId, Term, UnixMs};
@@ -19,7 +20,7 @@ use record::Record;
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN, digest};
 use serde::Serialize;
 
-use crate::code::{CodeError, Location, in_use};
+use crate::code::{CodeError, Location, index_of};
 use crate::handle::View;
 use crate::raft::store::{ArchiveReadError, ArchiveReader, ArchivedRecord, ArchivedRecords};
 
@@ -198,8 +199,12 @@ impl BackupSource {
         add([BEGINNING, &(body.len() as u64).to_be_bytes()].concat())?;
         add(body)?;
         let mut piece = Vec::with_capacity(PIECE);
+        // Ended workloads need their code for `rerun`.
+        let mut wanted: BTreeSet<Location> = state.workloads().filter_map(index_of).collect();
         for record in archived {
             let (number, bytes) = record?;
+            // A record that this release can't read still belongs into the backup.
+            wanted.extend(decode_record::<Workload>(&bytes).ok().as_ref().and_then(index_of));
             piece.extend_from_slice(&number.to_be_bytes());
             piece.extend_from_slice(&(bytes.len() as u64).to_be_bytes());
             piece.extend_from_slice(&bytes);
@@ -208,7 +213,6 @@ impl BackupSource {
             }
         }
         add(piece)?;
-        let mut wanted = in_use(&state);
         let mut seen = BTreeSet::new();
         while let Some(location) = wanted.pop_first() {
             let Some(content) = load(&location)? else { continue };

@@ -29,8 +29,8 @@ use aliases::Alias;
 use peers::Peers;
 pub use s3::{BadBucket, Bucket};
 use store::Store;
-pub use store::{FOLDER, Location};
-pub use upkeep::in_use;
+pub use store::{FOLDER, Location, RESERVE, delete_unfinished};
+pub use upkeep::{in_use, index_of};
 
 /// How long a registration waits for replicas whose answers could change its result.
 const PEER_TIME: Duration = Duration::from_secs(3);
@@ -70,7 +70,7 @@ impl CodeLimit {
         match self {
             Self::Namespace => "its namespace",
             Self::Store => "the store",
-            Self::Disk => "a coordinator's disk",
+            Self::Disk => "a coordinator's disk, which keeps 1 GiB free for its own data,",
         }
     }
 

@@ -18,8 +18,8 @@ use super::{Alias, CodeError, CodeLimit, CodeSettings};
 
 /// The store's folder in a replica's data directory.
 pub const FOLDER: &str = "code";
-/// The space that code leaves free on the disk, for Raft's log and snapshots.
-const RESERVE: u64 = 1 << 30;
+/// The space that code and kept logs leave free on the disk, for Raft's log and snapshots.
+pub const RESERVE: u64 = 1 << 30;
 /// The least that a content counts: a block of the disk.
 const BLOCK: u64 = 4096;
 /// An index that was written this recently is not written again to postpone its expiry.
@@ -95,6 +95,7 @@ impl Store {
                 let folder = data_dir.join(FOLDER);
                 let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder);
                 created.map_err(|error| object_store::Error::Generic { store: "disk", source: error.into() })?;
+                delete_unfinished(&folder);
                 Arc::new(LocalFileSystem::new_with_prefix(folder)?.with_fsync(true))
             }
         };
@@ -277,6 +278,24 @@ impl Store {
             }
         }
         Ok(all.into_iter().map(|(location, stored)| (location, BLOCK.max(stored.size))).collect())
+    }
+}
+
+/// Deletes the files below a store's folder that a killed process was writing. They have names such as `DIGEST#1`, which
+/// the store never lists. Nothing may be writing to the store.
+pub fn delete_unfinished(folder: &Path) {
+    for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
+        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+            delete_unfinished(&entry.path());
+        } else if entry
+            .file_name()
+            .to_string_lossy()
+            .rsplit_once('#')
+            .is_some_and(|(_, end)| end.parse::<u32>().is_ok())
+            && let Err(error) = std::fs::remove_file(entry.path())
+        {
+            tracing::warn!(path = %entry.path().display(), %error, "an unfinished file can't be deleted");
+        }
     }
 }
 

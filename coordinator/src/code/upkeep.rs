@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use engine::State;
+use engine::state::Workload;
 use protocol::code::ContentKind;
 use protocol::ids::Namespace;
 use tokio::time::Instant;
@@ -21,11 +22,12 @@ const EXPIRY_WHEN_FULL: Duration = Duration::from_secs(3600);
 
 /// Returns the indexes of all workloads that have not ended. It visits each, so it must not run on the core's thread.
 pub fn in_use(state: &State) -> BTreeSet<Location> {
-    let unfinished = state.workloads().filter(|workload| !workload.phase.is_terminal());
-    let index = |workload: &engine::state::Workload| {
-        Some(Location::index(&workload.key.namespace, workload.spec.code.as_ref()?.parse().ok()?))
-    };
-    unfinished.filter_map(index).collect()
+    state.workloads().filter(|workload| !workload.phase.is_terminal()).filter_map(index_of).collect()
+}
+
+/// Returns the index of a workload's code, if it has any.
+pub fn index_of(workload: &Workload) -> Option<Location> {
+    Some(Location::index(&workload.key.namespace, workload.spec.code.as_ref()?.parse().ok()?))
 }
 
 impl CodeStore {

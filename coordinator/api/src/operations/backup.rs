@@ -34,10 +34,8 @@ pub async fn get(api: Api, Query(params): Query<Params>) -> Result<Response, Api
     let code = api.settings().code.clone().filter(|code| !code.is_shared());
     let runtime = tokio::runtime::Handle::current();
     let load = move |location: &Location| match code.as_ref().map(|code| runtime.block_on(code.get(location))) {
-        Some(Err(CodeError::Gone)) => {
-            tracing::error!(path = location.path(), "a backup lacks a part of uploaded code, which no replica has");
-            Ok(None)
-        }
+        // It has expired. If an unfinished workload needs it, the store logs that.
+        Some(Err(CodeError::Gone)) => Ok(None),
         found => found.transpose(),
     };
     crate::http::offload::spawn(move || {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use axum::Json;
+use coordinator::code::RESERVE;
 use coordinator::handle::{Consistency, View};
 use coordinator::identity::ca::{LIFE_MS, WARN_BEFORE_MS};
 use coordinator::run::Installation;
@@ -76,7 +77,7 @@ fn warnings(api: &Api, view: &View<'_>) -> Vec<UpkeepWarning> {
         ),
         ("tokens", tokens(api, view)),
         ("storage", installation.and_then(|installation| storage(installation, api, view))),
-        ("disk", installation.and_then(|installation| disk(installation, view))),
+        ("disk", installation.and_then(|installation| disk(installation, api, view))),
         ("reservations", reservations(view)),
         ("budgets", budgets(api, view)),
     ];
@@ -142,14 +143,28 @@ fn storage(installation: &Installation, api: &Api, view: &View<'_>) -> Option<St
     ))
 }
 
-fn disk(installation: &Installation, view: &View<'_>) -> Option<String> {
+fn disk(installation: &Installation, api: &Api, view: &View<'_>) -> Option<String> {
     let disk = rustix::fs::statvfs(&installation.data_dir).ok()?;
     let used = disk.f_blocks.saturating_sub(disk.f_bfree);
+    let id = view.status.id;
+    let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+    let settings = api.settings();
+    let stores = [
+        ("takes no uploads of code", settings.code.as_ref().is_some_and(|code| !code.is_shared())),
+        ("keeps no logs", settings.logs.as_ref().is_some_and(|logs| !logs.is_shared())),
+    ];
+    let stopped =
+        Vec::from_iter(stores.iter().filter(|(_, uses_disk)| *uses_disk && free < RESERVE).map(|store| store.0));
+    if !stopped.is_empty() {
+        return Some(format!(
+            "the disk of replica {id} has {} MiB free, and below {} MiB the replica {}: enlarge the disk",
+            free >> 20,
+            RESERVE >> 20,
+            stopped.join(" and ")
+        ));
+    }
     let percent = percent_if_full(used, used + disk.f_bavail)?;
-    Some(format!(
-        "the disk of replica {} is {percent}% full, and it stops without space: enlarge the disk",
-        view.status.id
-    ))
+    Some(format!("the disk of replica {id} is {percent}% full, and it stops without space: enlarge the disk"))
 }
 
 fn percent_if_full(used: u64, limit: u64) -> Option<u64> {

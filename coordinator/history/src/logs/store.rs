@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::SystemTime;
 
 use bytes::Bytes;
+use coordinator::code::{RESERVE, delete_unfinished};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as Location;
@@ -19,8 +20,6 @@ use super::LogSettings;
 
 /// The store's folder in a replica's data directory.
 pub const FOLDER: &str = "logs";
-/// The space that logs leave free on the disk, for Raft's log and snapshots.
-const RESERVE: u64 = 1 << 30;
 /// The least that a log counts: a block of the disk.
 const BLOCK: u64 = 4096;
 
@@ -93,13 +92,15 @@ impl LogStore {
             Some(bucket) => bucket.open()?,
             None => {
                 std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
+                delete_unfinished(&folder);
                 Arc::new(LocalFileSystem::new_with_prefix(&folder)?)
             }
         };
         Ok(Self { objects, folder: settings.bucket.is_none().then_some(folder), settings, used: Arc::default() })
     }
 
-    pub(super) fn is_shared(&self) -> bool {
+    /// Returns true if the logs are in a bucket.
+    pub fn is_shared(&self) -> bool {
         self.folder.is_none()
     }
 

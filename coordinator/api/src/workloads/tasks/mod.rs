@@ -30,6 +30,10 @@ pub async fn rerun(
     let key = key(path)?;
     let RerunRequest { indexes, request_id } = body.parse_or_default()?;
     let uid = target(&api, &key, indexes.as_ref()).await?;
+    // A rerun replaces the records and logs of its tasks, so it must not begin without their code.
+    let code = api.look(Consistency::Stale, key.clone(), |_, array| array.spec.code.as_ref()?.parse().ok());
+    let code = code.await?.flatten().map(|digest| (&key, digest));
+    Box::pin(super::code::confirm(&api, Vec::from_iter(code))).await.map_err(as_conflict)?;
     let command = Command::Rerun { key, uid, indexes, request: request_id };
     match submit(&api, dry_run, &command, |outcome: &Outcome, _: &View<'_>| outcome.clone())
         .await

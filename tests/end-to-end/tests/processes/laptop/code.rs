@@ -68,6 +68,8 @@ pub fn outlives_coordinators(test_env: &TestEnvironment) -> anyhow::Result<TestR
         tidewater cancel v3
         tidewater wait v3 || true
         has "$(tidewater rerun v3 --follow 2>&1)" 'version 3'
+        # It had ended before the backup.
+        has "$(tidewater rerun first --follow 2>&1)" 'version 1'
         "#,
     )?;
     federation.stop()?;

@@ -29,7 +29,8 @@ pub struct Args {
     /// The name of the copy [default: the old one with five letters added]
     #[arg(long, value_name = "NAME", conflicts_with = "index")]
     name: Option<NameArg>,
-    /// Rerun the failed and cancelled tasks among these, such as 7 or 1,3,10-19 [default: all failed tasks]
+    /// Rerun the failed and cancelled tasks among these, such as 7 or 1,3,10-19 [default: all failed tasks, and those that
+    /// --max-failed kept from starting]
     #[arg(long, value_name = "INDEXES", value_parser = parse_indexes)]
     index: Option<IndexSet>,
     /// Wait until it has ended; the exit code is 0 only if it succeeded

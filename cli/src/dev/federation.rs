@@ -130,6 +130,7 @@ impl Federation {
         // With the coordinator's own URL as the issuer, tokens can be verified on this machine.
         let workload_issuer = Some(self.url().parse()?);
         let storage_limits = Default::default();
+        let gate = self.sign_in.as_ref().map(|sign_in| sign_in.gate(http.local_addr()?)).transpose()?;
         let config = coordinator::run::Config {
             id,
             data_dir,
@@ -139,9 +140,9 @@ impl Federation {
             peers,
             workload_issuer,
             storage_limits,
+            max_queued: gate.as_ref().map(|gate| gate.max_queued()),
             code: Default::default(),
         };
-        let gate = self.sign_in.as_ref().map(|sign_in| sign_in.gate(http.local_addr()?)).transpose()?;
         let running = coordinator::run::start(config).await.with_context(|| format!("coordinator {id}"))?;
         api::serve_beside(
             &running,

@@ -42,7 +42,9 @@ fn waiting_text(waiting: &Waiting, out: &Out) -> String {
     let position = Grouped(waiting.place);
     let length = Grouped(waiting.of);
     let cause = cause(&waiting.cause);
-    let mut text = format!("\nPosition in the queue{pool}: {position} of {length}\nMain reason: {cause}\n");
+    let tasks = waiting.tasks_ahead.map(|tasks| format!("\nTasks of arrays ahead of it: {}", Grouped(tasks)));
+    let tasks = tasks.unwrap_or_default();
+    let mut text = format!("\nPosition in the queue{pool}: {position} of {length}{tasks}\nMain reason: {cause}\n");
     let blocked: Vec<&Candidate> = waiting.candidates.iter().collect();
     if !blocked.is_empty() {
         text.push_str(&format!("\n{}\n", out.heading("Clusters:")));

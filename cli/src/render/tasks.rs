@@ -43,7 +43,8 @@ pub fn fields(workload: &WorkloadObject, status: &WorkloadStatus) -> Vec<(&'stat
     let mut fields = vec![];
     if let Some(array) = &workload.spec.array {
         let limit = array.parallelism.map(|limit| format!(", at most {limit} at once")).unwrap_or_default();
-        fields.push(("Array", first_of(&array.indexes, array.indexes.len()) + &limit));
+        let stop = array.max_failed.map(|count| format!(", until {count} have failed")).unwrap_or_default();
+        fields.push(("Array", first_of(&array.indexes, array.indexes.len()) + &limit + &stop));
     }
     if let Some(task) = &status.task_of {
         fields.push(("Task", format!("index {} of {}", task.index, task.workload)));

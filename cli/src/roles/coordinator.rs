@@ -136,6 +136,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             all: bytes(args.max_stored),
             per_namespace: bytes(args.max_stored_of_namespace),
         },
+        max_queued: access.as_ref().map(|access| access.limits.queued_workloads),
         code: CodeSettings {
             bucket: args.code_store,
             max_bytes: bytes(args.max_code),

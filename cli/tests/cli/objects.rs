@@ -120,6 +120,7 @@ pub fn waiting() -> Value {
         phase: Phase::Queued,
         summary: "no cluster has enough free capacity for 8 workers on H100".into(),
         waiting: Some(Waiting {
+            tasks_ahead: None,
             place: 2,
             of: 5,
             pool: "ads".parse().unwrap(),

@@ -50,6 +50,7 @@ class Client:
         after: Iterable[Workload | str] = (),
         array: int | range | str | None = None,
         parallelism: int | None = None,
+        max_failed: int | None = None,
         env: Mapping[str, str] | None = None,
         labels: Mapping[str, str] | None = None,
         uid: uuid.UUID | None = None,
@@ -61,6 +62,7 @@ class Client:
         after: Workloads of this namespace that must succeed first.
         array: A number of tasks, or their indexes, such as `range(1, 11)` or "1,3,7".
         parallelism: The most tasks of the array that run at once.
+        max_failed: No further task of the array starts once this many have failed.
         uid: Makes it safe to repeat the whole call, also from another process: the result is the same workload.
         """
         fields = cast(dict[str, Any], copy.deepcopy(spec))
@@ -68,10 +70,14 @@ class Client:
             fields["dependsOn"] = [*fields.get("dependsOn", []), *({"workload": one} for one in dependencies)]
         if array is not None:
             fields["array"] = _array(array)
-        if parallelism is not None:
-            if "array" not in fields:
-                raise ValueError("parallelism is for arrays: give `array` too")
-            fields["array"]["parallelism"] = parallelism
+        for option, field, value in (
+            ("parallelism", "parallelism", parallelism),
+            ("max_failed", "maxFailed", max_failed),
+        ):
+            if value is not None:
+                if "array" not in fields:
+                    raise ValueError(f"{option} is for arrays: give `array` too")
+                fields["array"][field] = value
         if env:
             fields["env"] = {**fields.get("env", {}), **env}
         if code == "":

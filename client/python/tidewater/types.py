@@ -22,6 +22,7 @@ class WorkloadMetadata(TypedDict, total=False):
 
 class WorkloadSpecArray(TypedDict, total=False):
     indexes: str
+    maxFailed: int
     parallelism: int
 
 

@@ -20,7 +20,7 @@ use crate::support::one_cluster::OneCluster;
 use crate::support::operations::{draining, editing, lending, stretching};
 use crate::support::{batch, cluster, group, info, key, uid};
 
-const LEVELS: [Level; 7] = [Level(1), Level(2), Level(3), Level(4), Level(5), Level(6), Level(7)];
+const LEVELS: [Level; 8] = [Level(1), Level(2), Level(3), Level(4), Level(5), Level(6), Level(7), Level(8)];
 /// The number of commands between two hashes.
 const EVERY: usize = 10;
 

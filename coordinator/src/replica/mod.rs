@@ -152,6 +152,8 @@ pub struct Settings {
     pub kept_ended: usize,
     /// The limits on stored specifications.
     pub storage_limits: StorageLimits,
+    /// The limit on the queued workloads of a user, for the runs of schedules. Submissions carry their own.
+    pub max_queued: Option<u64>,
     /// The release of this process.
     pub release: Release,
 }
@@ -171,6 +173,7 @@ impl Settings {
             reclaim_after_ms: RECLAIM_AFTER_MS,
             kept_ended: KEPT_ENDED,
             storage_limits: StorageLimits::default(),
+            max_queued: None,
             release: Release { version: env!("CARGO_PKG_VERSION").into(), level: Level::LATEST },
             chunk_bytes: MAX_CHUNK_BYTES,
             wal_bytes: 4 * 1024 * 1024,
@@ -471,6 +474,7 @@ impl Replica {
         for mut command in self.planner.take(plan, &self.state, now.mono) {
             if let Command::Tick(tick) = &mut command {
                 tick.is_storage_full = !self.settings.storage_limits.has_room_for_run(&self.state, &tick.key);
+                tick.max_queued = self.settings.max_queued.filter(|_| self.state.level >= engine::Level(8));
             }
             self.planned.extend(planned(&command));
             self.propose_in_batch(now, command);

@@ -52,6 +52,8 @@ pub struct Config {
     pub workload_issuer: Option<IssuerUrl>,
     /// The limits on stored specifications. They should be the same on all replicas.
     pub storage_limits: StorageLimits,
+    /// The access file's limit on the queued workloads of a user, if there is sign-in.
+    pub max_queued: Option<u64>,
     /// Where uploaded code is kept, and how much.
     pub code: CodeSettings,
 }
@@ -148,7 +150,11 @@ fn start_replica(config: Config) -> Result<Running, StartError> {
     let tick_ms = driver_config.tick_ms;
     let driver = Driver::open(driver_config, store)?;
     let boot = uuid::Uuid::new_v4().as_u64_pair().0;
-    let settings = Settings { storage_limits: config.storage_limits, ..Settings::new(config.id, boot) };
+    let settings = Settings {
+        storage_limits: config.storage_limits,
+        max_queued: config.max_queued,
+        ..Settings::new(config.id, boot)
+    };
     #[cfg(feature = "planted")]
     let settings = Settings {
         release: played_release(settings.release),

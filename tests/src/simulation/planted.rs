@@ -128,5 +128,6 @@ pub(crate) fn repeated_tick(schedule: &Workload) -> Option<Command> {
         first_missed: None,
         next: schedule.next_tick(),
         is_storage_full: false,
+        max_queued: None,
     })))
 }

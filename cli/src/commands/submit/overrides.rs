@@ -57,6 +57,9 @@ pub struct Overrides {
     /// Run a task for each index, such as 0-99, 1,3,7 or 0-90:10; with %50 at the end, at most 50 at once
     #[arg(long, value_name = "INDEXES")]
     array: Option<ArraySpec>,
+    /// Start no further task of the array once this many have failed
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    max_failed: Option<u32>,
     /// Submit a run at each of these times, such as "30 2 * * *", @daily or "@every 90m"
     #[arg(long, value_name = "CRON")]
     schedule: Option<String>,
@@ -80,7 +83,12 @@ impl Overrides {
         self.basics.apply(entry)?;
         let workload = &mut entry.workload;
         let spec = &mut workload.spec;
-        spec.array = self.array.clone().map(Box::new).or(spec.array.take());
+        let max_failed = self.max_failed.or(spec.array.as_ref().and_then(|array| array.max_failed));
+        let array = self.array.clone().or(spec.array.take().map(|array| *array));
+        if array.is_none() && max_failed.is_some() {
+            return Err(Failure::input("--max-failed is for arrays: add --array, or set spec.array"));
+        }
+        spec.array = array.map(|array| Box::new(ArraySpec { max_failed, ..array }));
         spec.hold |= self.hold;
         spec.grace_period = self.grace_period.or(spec.grace_period);
         let mut problems = if self.array.is_some() { spec.problems() } else { vec![] };

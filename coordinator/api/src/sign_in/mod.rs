@@ -88,6 +88,11 @@ impl Gate {
         self.tls.clone()
     }
 
+    /// Returns the limit on the queued workloads of a user.
+    pub fn max_queued(&self) -> u64 {
+        self.config.limits.queued_workloads
+    }
+
     /// Waits until the audit log has all events so far. Blocks.
     pub fn flush(&self) {
         self.audit.flush();

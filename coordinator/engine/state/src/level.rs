@@ -37,8 +37,9 @@
 //! | | | accounts of usage; budgets |
 //! | | | `placement.topology`; ComputeDomains |
 //! | | | node groups and scale-ups; `placement.spot` |
+//! | 8 | 0.4.0 | `array.maxFailed`; runs of schedules count against their user's limit on queued workloads |
 //!
-//! These levels are released, and never change. The first addition of 0.4.0 begins level 8.
+//! The levels of released versions never change.
 
 use std::fmt;
 
@@ -54,7 +55,7 @@ impl Level {
     /// The first level.
     pub const FIRST: Self = Self(1);
     /// The highest level that this release supports.
-    pub const LATEST: Self = Self(7);
+    pub const LATEST: Self = Self(8);
 }
 
 impl Default for Level {

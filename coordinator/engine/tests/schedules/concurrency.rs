@@ -58,7 +58,7 @@ fn replace_spares_the_run_if_the_next_cannot_start() {
 
 #[test]
 fn array_is_live_until_its_last_task_ends() {
-    let array = ArraySpec { indexes: "0-1".parse().unwrap(), parallelism: None };
+    let array = ArraySpec { indexes: "0-1".parse().unwrap(), parallelism: None, max_failed: None };
     let mut world = World::new(Concurrency::Forbid, |spec| spec.array = Some(Box::new(array)));
     world.at(60);
     let tasks = world.0.state.workloads[&key("cron-1")].unfinished_tasks();
@@ -91,7 +91,7 @@ fn deadline_limits_the_wait_for_a_replaced_run() {
 
 #[test]
 fn rerun_does_not_overlap_a_later_run() {
-    let array = ArraySpec { indexes: "0".parse().unwrap(), parallelism: None };
+    let array = ArraySpec { indexes: "0".parse().unwrap(), parallelism: None, max_failed: None };
     let mut world = World::new(Concurrency::Forbid, |spec| spec.array = Some(Box::new(array)));
     world.at(60);
     let first = world.0.state.workloads[&key("cron-1")].clone();

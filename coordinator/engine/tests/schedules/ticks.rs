@@ -108,6 +108,29 @@ fn full_storage_skips_the_tick() {
 }
 
 #[test]
+fn runs_count_against_their_users_queued_workloads() {
+    let mut world = World::new(Concurrency::Allow, |_| {});
+    world.apply(Command::RaiseLevel { to: Level(8) }).unwrap();
+    let spec = world.schedule().spec.clone();
+    world.apply(Command::Delete { key: world.schedule().key.clone() }).unwrap();
+    let user = protocol::access::Principal { name: "alice".into(), groups: vec![], is_admin: true };
+    let caller = engine::access::Caller { user, creators: vec![], token: None, max_queued: 3 };
+    for name in ["first", "second"] {
+        let command = Box::new(Command::Submit { key: key(name), uid: uid(name), spec: spec.clone() });
+        world.apply(Command::As { caller: caller.clone().into(), command }).unwrap();
+    }
+    world.0.now_ms = 60_000;
+    for tick in world.0.preview_plan().ticks {
+        world.apply(Command::Tick(Box::new(Tick { max_queued: Some(3), ..tick }))).unwrap();
+    }
+    let state = &world.0.state;
+    assert_eq!(state.queue_length(), 1, "both schedules and one run make three");
+    let is_skip =
+        |event: &TimelineEvent| matches!(event, TimelineEvent::TickSkipped { reason: SkipReason::TooManyQueued, .. });
+    assert_eq!(state.workloads().flat_map(|one| &one.timeline).filter(|entry| is_skip(&entry.what)).count(), 1);
+}
+
+#[test]
 fn history_keeps_the_latest_of_each_outcome() {
     let mut world = World::new(Concurrency::Allow, |spec| settings(spec).keep_succeeded = 2);
     let failed = AttemptState::Failed { class: FailureClass::User, message: String::new(), exit_code: Some(1) };

@@ -4,6 +4,7 @@ mod arrays;
 mod indexes;
 mod jobs;
 mod limits;
+mod max_failed;
 mod records;
 mod restores;
 
@@ -28,7 +29,7 @@ fn set(text: &str) -> IndexSet {
 }
 
 fn array(indexes: &str, parallelism: Option<u32>) -> WorkloadSpec {
-    let array = Some(Box::new(ArraySpec { indexes: set(indexes), parallelism }));
+    let array = Some(Box::new(ArraySpec { indexes: set(indexes), parallelism, max_failed: None }));
     WorkloadSpec { array, ..batch(vec![group("w", 1, 1, 1, 1, &[])]) }
 }
 

@@ -21,6 +21,10 @@ pub struct ArraySpec {
     /// The largest number of tasks that run at the same time. By default only quota and capacity limit it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parallelism: Option<u32>,
+    /// Once this many tasks have failed, no further task starts. Those that run may finish.
+    #[n(2, default, level = 8)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_failed: Option<u32>,
 }
 
 /// Identifies a task of an array, or an index of a Job that runs by itself.
@@ -82,6 +86,9 @@ impl WorkloadSpec {
         }
         if array.parallelism == Some(0) {
             bad("spec.array.parallelism".into(), "it is 0: set how many tasks may run at once, or leave it out".into());
+        }
+        if array.max_failed == Some(0) {
+            bad("spec.array.maxFailed".into(), "it is 0: write 1 to stop at the first failed task".into());
         }
         let has_own_tasks = |policy: &RunPolicy| {
             policy.restart == Restart::Independent && policy.is_indexed && policy.completions > Some(1)

@@ -39,7 +39,7 @@ impl FromStr for ArraySpec {
                 return Err(BadArray::TooLarge);
             }
         }
-        Ok(Self { indexes: indexes.into_iter().collect(), parallelism: limit.map(NonZeroU32::get) })
+        Ok(Self { indexes: indexes.into_iter().collect(), parallelism: limit.map(NonZeroU32::get), max_failed: None })
     }
 }
 

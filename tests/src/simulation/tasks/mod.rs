@@ -27,7 +27,10 @@ fn array(random: &mut Random) -> WorkloadSpec {
     let step = random.between(1, 2) as u32;
     let indexes = (1..=random.between(3, 8) as u32).map(|number| number * step).collect();
     let parallelism = random.chance(700).then(|| random.between(2, 4) as u32);
-    WorkloadSpec { array: Some(Box::new(ArraySpec { indexes, parallelism })), ..batch(group(1, random.between(1, 2))) }
+    WorkloadSpec {
+        array: Some(Box::new(ArraySpec { indexes, parallelism, max_failed: None })),
+        ..batch(group(1, random.between(1, 2)))
+    }
 }
 
 fn indexed_job(random: &mut Random) -> WorkloadSpec {

@@ -43,6 +43,7 @@ fn tick(schedule: &Workload, now: UnixMs) -> Option<Tick> {
         first_missed: next_after(after).filter(|first| Some(*first) < at),
         next: next_after(at.unwrap_or(after)),
         is_storage_full: false,
+        max_queued: None,
     })
 }
 

@@ -48,12 +48,12 @@ impl<'a> SchedulingPass<'a> {
         let mut pools: Vec<_> = state.indices.usage.iter().filter(|(_, usage)| !usage.queue.is_empty()).collect();
         pools.sort_by_cached_key(|(pool, _)| Turn::of(state, &self.ledger, pool));
         let mut known = BTreeMap::new();
-        for (place, entry) in pools.into_iter().flat_map(|(_, usage)| (1..).zip(usage.queue.values())) {
+        for (place, (position, entry)) in pools.into_iter().flat_map(|(_, usage)| (1..).zip(&usage.queue)) {
             if explained.len() == most {
                 break;
             }
             if !self.placed.contains(&entry.uid) {
-                explained.insert(entry.uid, self.waiting(entry, place, &borrowers, None, &mut known));
+                explained.insert(entry.uid, self.waiting(entry, *position, place, &borrowers, None, &mut known));
             }
         }
         explained
@@ -70,12 +70,13 @@ impl<'a> SchedulingPass<'a> {
         self.run(usize::MAX);
         let coming = self.coming_preemption(entry, position);
         self.claims.put_all_back(&mut self.placer.targets);
-        Some(self.waiting(entry, place, &self.borrowers(), coming, &mut BTreeMap::new()))
+        Some(self.waiting(entry, position, place, &self.borrowers(), coming, &mut BTreeMap::new()))
     }
 
     fn waiting(
         &mut self,
         entry: &'a QueueEntry,
+        position: QueueKey,
         place: u64,
         borrowers: &[Borrower],
         coming: Option<ComingPreemption<'a>>,
@@ -102,9 +103,12 @@ impl<'a> SchedulingPass<'a> {
         let lacks_room = !has_claim && matches!(reason.cause, WaitCause::NoRoom | WaitCause::BehindOthers { .. });
         let mut lent: Vec<Borrower> =
             borrowers.iter().filter(|borrower| lacks_room && borrower.pool != *pool).cloned().collect();
+        let usage = self.context.state.usage(pool);
+        let tasks = usage.map(|usage| usage.tasks_ahead(position)).unwrap_or_default();
         Waiting {
-            place,
-            of: self.context.state.usage(pool).map_or(0, |usage| usage.queue.len() as u64),
+            place: place + tasks.waiting,
+            of: usage.map_or(0, |usage| usage.full_queue_length()),
+            tasks_ahead: Some(tasks.all).filter(|tasks| *tasks > 0),
             pool: pool.clone(),
             rule: reason.rule.or_else(|| self.preemption_rule(entry, coming, &mut lent)),
             cause: reason.cause,

@@ -68,11 +68,16 @@ impl CommandContext<'_> {
         self.state.check_submission(rights, key, spec.pool.as_ref())?;
         match self.state.by_uid.get(&uid) {
             Some(other) if other != key => Err(Refusal::Exists { what: format!("a workload with uid {uid}") }),
-            None if self.state.indices.queued_by.get(&submitter.account).copied().unwrap_or(0) >= caller.max_queued => {
+            None if self.queued_by(submitter) >= caller.max_queued => {
                 Err(Refusal::TooManyQueued { user: submitter.account.clone(), limit: caller.max_queued })
             }
             _ => Ok(Some(submitter.clone())),
         }
+    }
+
+    /// Returns the number of a user's queued workloads.
+    pub(super) fn queued_by(&self, submitter: &Submitter) -> u64 {
+        self.state.indices.queued_by.get(&submitter.account).copied().unwrap_or(0)
     }
 
     pub(super) fn set_binding(

@@ -279,7 +279,7 @@ pub enum Command {
     },
     /// A command of the next release, for tests of upgrades.
     #[cfg(feature = "planted")]
-    #[n(1000, level = 8)]
+    #[n(1000, level = 9)]
     Rehearse {
         /// By how much it raises the counter.
         by: u64,

@@ -34,7 +34,7 @@ impl CommandContext<'_> {
             return Err(invalid("metadata.name", &problem));
         }
         let chosen =
-            indexes.map_or_else(|| tasks.failed.to_indexes(), |indexes| tasks.unsuccessful().intersection(indexes));
+            indexes.map_or_else(|| tasks.failed_or_left_out(), |indexes| tasks.unsuccessful().intersection(indexes));
         if chosen.is_empty() {
             let problem = match indexes {
                 Some(_) => "none of these tasks has failed or was cancelled, and only such tasks can be rerun",
@@ -46,6 +46,7 @@ impl CommandContext<'_> {
         let pools = &self.state.pools;
         pools.check_accepts_workloads(&array.pool).map_err(|error| invalid("spec.pool", &error))?;
         pools.check_may_submit(&array.pool, &key.namespace).map_err(|error| invalid("spec.pool", &error))?;
+        let has_max_failed = array.spec.array.as_ref().is_some_and(|spec| spec.max_failed.is_some());
         if array.phase.is_terminal() {
             let mut awaits = self.state.dependencies_of_new(key, &array.spec);
             awaits.retain(|name, _| array.awaits.contains_key(name));
@@ -60,6 +61,7 @@ impl CommandContext<'_> {
         }
         self.change_tasks(key, |tasks| {
             tasks.reopen(&chosen);
+            tasks.earlier_failures = if has_max_failed { tasks.failed.len() } else { 0 };
             tasks.last_rerun = request.map(|request| (request, chosen.len()));
         });
         self.change(key, |array, now| array.remember(TimelineEvent::Rerun { tasks: chosen.len() }, now));

@@ -109,6 +109,7 @@ impl CommandContext<'_> {
             if self.state.workload(&key).is_some_and(|parent| !parent.phase.is_terminal()) {
                 self.adopt_stray_tasks(&key);
                 self.apply_job_rules(&key);
+                self.apply_max_failed(&key);
                 self.fill_window(&key);
                 self.change(&key, Workload::follow_tasks);
             }
@@ -141,6 +142,18 @@ impl CommandContext<'_> {
                 parent.remember(event, now);
             });
         }
+    }
+
+    /// Cancels the tasks that wait, once too many have failed. Those that run keep their work.
+    fn apply_max_failed(&mut self, key: &WorkloadKey) {
+        let Some(rest) = self.state.workload(key).and_then(Workload::beyond_max_failed) else { return };
+        self.change(key, |parent, now| {
+            let Some(tasks) = parent.tasks.as_mut().map(Arc::make_mut) else { return };
+            tasks.left_out = (&IndexSet::from_ranges(tasks.left_out.ranges().chain(rest.ranges()))).into();
+            let event = TimelineEvent::TooManyFailed { failed: tasks.failed.len(), cancelled: rest.len() };
+            parent.remember(event, now);
+        });
+        self.stop_tasks(key, &rest, "", false);
     }
 
     fn fill_window(&mut self, key: &WorkloadKey) {

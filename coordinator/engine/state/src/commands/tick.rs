@@ -36,6 +36,9 @@ pub struct Tick {
     pub next: Option<UnixMs>,
     /// Whether a run would exceed the leader's storage limits.
     pub is_storage_full: bool,
+    /// The leader's limit on the queued workloads of a user.
+    #[n(8, default, level = 8)]
+    pub max_queued: Option<u64>,
 }
 
 impl CommandContext<'_> {
@@ -58,7 +61,7 @@ impl CommandContext<'_> {
             self.skip(key, tick.first_missed.or(tick.at), SkipReason::Restored);
         } else if !is_blocked {
             let run = self.advance(tick);
-            self.start_pending(key, run, tick.is_storage_full);
+            self.start_pending(tick, run);
         }
         self.delete_surplus_runs(key);
         Ok(Outcome::Done)
@@ -80,7 +83,7 @@ impl CommandContext<'_> {
         self.skip(key, tick.first_missed, SkipReason::Overtaken);
         // No run is stopped for one that can't start.
         let run = if self.is_too_late(spec, at) { Err(SkipReason::TooLate) } else { self.new_run(&schedule, at) };
-        let run = run.and_then(|run| if tick.is_storage_full { Err(SkipReason::StorageFull) } else { Ok(run) });
+        let run = run.and_then(|run| self.check_limits(tick, &run).map(|()| run));
         let run = run.map_err(|reason| self.skip(key, Some(at), reason)).ok()?;
         self.skip(key, runs.pending, SkipReason::Overtaken);
         self.change_runs(key, |runs, _| runs.pending = Some(at));
@@ -91,7 +94,8 @@ impl CommandContext<'_> {
     }
 
     /// `checked` is the run of the pending tick, if this command has already made it.
-    fn start_pending(&mut self, key: &WorkloadKey, checked: Option<Workload>, is_storage_full: bool) {
+    fn start_pending(&mut self, command: &Tick, checked: Option<Workload>) {
+        let key = &command.key;
         let Some(schedule) = self.state.workloads.get(key).cloned() else { return };
         let Some((spec, runs)) = schedule.schedule() else { return };
         let live = runs.live().count();
@@ -102,9 +106,23 @@ impl CommandContext<'_> {
         match checked.map_or_else(|| self.new_run(&schedule, tick), Ok) {
             Ok(_) if self.is_too_late(spec, stopped_by) => self.skip(key, Some(tick), SkipReason::TooLate),
             Ok(_) if live >= MAX_LIVE_RUNS => self.skip(key, Some(tick), SkipReason::TooManyRuns),
-            Ok(_) if is_storage_full => self.skip(key, Some(tick), SkipReason::StorageFull),
-            Ok(run) => self.add_run(key, tick, run),
+            Ok(run) => match self.check_limits(command, &run) {
+                Ok(()) => self.add_run(key, tick, run),
+                Err(reason) => self.skip(key, Some(tick), reason),
+            },
             Err(reason) => self.skip(key, Some(tick), reason),
+        }
+    }
+
+    /// Applies the limits that a submission of the run would meet.
+    fn check_limits(&self, tick: &Tick, run: &Workload) -> Result<(), SkipReason> {
+        let user = run.submitter.as_ref().zip(tick.max_queued);
+        if tick.is_storage_full {
+            Err(SkipReason::StorageFull)
+        } else if user.is_some_and(|(submitter, limit)| self.queued_by(submitter) >= limit) {
+            Err(SkipReason::TooManyQueued)
+        } else {
+            Ok(())
         }
     }
 

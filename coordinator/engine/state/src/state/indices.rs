@@ -44,7 +44,11 @@ impl QueueKey {
 
     fn delayed_by(workload: &Workload, ms: u64) -> Self {
         let delayed_submission = UnixMs(workload.submitted_at.0.saturating_add(ms));
-        Self { priority: Reverse(workload.spec.priority), delayed_submission, order: workload.order }
+        Self::new(workload.spec.priority, delayed_submission, workload.order)
+    }
+
+    pub(super) fn new(priority: i32, delayed_submission: UnixMs, order: u64) -> Self {
+        Self { priority: Reverse(priority), delayed_submission, order }
     }
 
     /// Returns the number of its workload among all workloads, in the order of submission.

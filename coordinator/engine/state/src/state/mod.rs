@@ -145,7 +145,7 @@ pub struct State {
     pub level: Level,
     /// Counts [`crate::commands::next`].
     #[cfg(feature = "planted")]
-    #[n(1000, default, level = 8)]
+    #[n(1000, default, level = 9)]
     pub rehearsals: u64,
     /// The restore from which this state comes, if any. It is critical: an earlier version would
     /// ignore it, and start workloads again that have run since the backup.

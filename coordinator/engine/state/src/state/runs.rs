@@ -61,6 +61,9 @@ pub enum SkipReason {
     StorageFull,
     /// It may have had a run since the backup that was restored.
     Restored,
+    /// Its user had as many queued workloads as one may have.
+    #[n(7, level = 8)]
+    TooManyQueued,
 }
 
 impl Runs {

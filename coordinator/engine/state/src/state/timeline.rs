@@ -273,6 +273,14 @@ pub enum TimelineEvent {
     /// The last run of a cancelled schedule has ended.
     #[n(93, level = 7)]
     ScheduleEnded,
+    /// An array has reached `maxFailed`.
+    #[n(96, level = 8)]
+    TooManyFailed {
+        /// The number of failed tasks.
+        failed: u32,
+        /// The number of tasks that don't start for that reason.
+        cancelled: u32,
+    },
 }
 
 /// Why a workload may be preempted for another one.

@@ -85,6 +85,11 @@ impl fmt::Display for TimelineEvent {
             TimelineEvent::TasksEnded { succeeded, failed, cancelled } => {
                 write!(f, "all tasks have ended: {succeeded} succeeded, {failed} failed, {cancelled} cancelled")
             }
+            TimelineEvent::TooManyFailed { failed, cancelled } => write!(
+                f,
+                "reached spec.array.maxFailed with {failed} failed, so {cancelled} of its tasks are cancelled; `tidewater \
+                 rerun` runs both"
+            ),
             TimelineEvent::Rerun { tasks } => write!(f, "{tasks} of its tasks will run again"),
             TimelineEvent::Judged { verdict } => write!(f, "the Job ends with the reason {verdict:?}"),
             TimelineEvent::RunSubmitted { run } => write!(f, "submitted the run {run}"),
@@ -119,6 +124,9 @@ impl fmt::Display for SkipReason {
                 ": its pool no longer accepts it, or it waits for an array or a schedule; change the schedule",
             ),
             SkipReason::StorageFull => f.write_str(": the storage limit is reached; delete workloads, or raise it"),
+            SkipReason::TooManyQueued => f.write_str(
+                ": its user has reached the limit of queued workloads (limits.queuedWorkloads); cancel some",
+            ),
             SkipReason::Restored => f.write_str(" and all until the restore: they may have run since the backup"),
         }
     }

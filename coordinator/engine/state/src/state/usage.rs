@@ -12,6 +12,7 @@ use protocol::resources::Resources;
 use protocol::sku::Sku;
 use protocol::workload::{GroupNeed, Preemptible};
 
+use crate::state::tasks::Backlog;
 use crate::state::{QueueEntry, QueueKey, Tenant, Workload};
 
 /// The usage and demand of one pool.
@@ -33,6 +34,19 @@ pub struct Usage {
     pub live: u64,
     /// The number of parents and schedules among `live`.
     pub delegating: u64,
+    /// The tasks of each parent that wait for capacity, by the position of the last one that is queued.
+    backlogs: OrdMap<QueueKey, Backlog>,
+    /// The sum of those that are not queued yet.
+    waiting_tasks: u64,
+}
+
+/// The tasks of parents that are ahead of a position in the queue.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct TasksAhead {
+    /// All of them.
+    pub all: u64,
+    /// Those that are not queued yet.
+    pub waiting: u64,
 }
 
 /// Usage by pool. Pools whose workloads have all ended have no entry.
@@ -91,6 +105,19 @@ pub fn total<'a>(placement: impl IntoIterator<Item = &'a GroupPlacement>) -> Res
 }
 
 impl Usage {
+    /// Returns the number of queued workloads, and of the tasks that will join them.
+    pub fn full_queue_length(&self) -> u64 {
+        self.queue.len() as u64 + self.waiting_tasks
+    }
+
+    /// Counts the tasks of the parents that are entirely ahead of a position.
+    pub fn tasks_ahead(&self, position: QueueKey) -> TasksAhead {
+        self.backlogs.range(..position).fold(TasksAhead::default(), |sum, (_, backlog)| TasksAhead {
+            all: sum.all + u64::from(backlog.queued + backlog.waiting),
+            waiting: sum.waiting + u64::from(backlog.waiting),
+        })
+    }
+
     /// Changes the sum of a workload's user by what its live attempt holds.
     fn update_user(&mut self, workload: &Workload, change: impl Fn(Resources, Resources) -> Resources) {
         let Some(attempt) = workload.live_attempt() else { return };
@@ -132,6 +159,10 @@ pub(crate) fn add_workload(all: &mut UsageByPool, workload: &Workload) {
     let usage = all.entry(workload.pool.clone()).or_default();
     usage.live += 1;
     usage.delegating += u64::from(workload.delegates());
+    if let Some((position, backlog)) = workload.backlog() {
+        usage.backlogs.insert(position, backlog);
+        usage.waiting_tasks += u64::from(backlog.waiting);
+    }
     usage.update(workload, Amounts::add);
     usage.update_user(workload, |sum, held| sum + held);
 }
@@ -144,6 +175,10 @@ pub(crate) fn remove_workload(all: &mut UsageByPool, workload: &Workload) {
     let Some(usage) = all.get_mut(&workload.pool) else { return };
     usage.live -= 1;
     usage.delegating -= u64::from(workload.delegates());
+    if let Some((position, backlog)) = workload.backlog() {
+        usage.backlogs.remove(&position);
+        usage.waiting_tasks -= u64::from(backlog.waiting);
+    }
     usage.update(workload, |sum, resource, amount| sum.take(&resource, amount));
     usage.update_user(workload, |sum, held| sum.saturating_sub(&held));
     if usage.live == 0 {

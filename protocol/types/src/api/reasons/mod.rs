@@ -386,6 +386,9 @@ pub struct Waiting {
     pub place: u64,
     /// The length of that queue.
     pub of: u64,
+    /// How many of those ahead of it are tasks of other arrays. Both numbers above count tasks that have no record yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tasks_ahead: Option<u64>,
     /// Its pool.
     pub pool: PoolName,
     /// The main reason.

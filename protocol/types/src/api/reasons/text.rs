@@ -359,6 +359,9 @@ impl fmt::Display for Waiting {
         if self.pool != *DEFAULT {
             write!(f, " in pool {}", self.pool)?;
         }
+        if let Some(tasks) = self.tasks_ahead {
+            write!(f, ", behind {} {} of arrays", Grouped(tasks), if tasks == 1 { "task" } else { "tasks" })?;
+        }
         write!(f, ": {}", self.cause)?;
         if self.cause != WaitCause::BeingPlaced && !self.candidates.is_empty() {
             write!(f, " ({})", list(&self.candidates, "; "))?;

@@ -18,7 +18,7 @@ use record::Record;
 pub(crate) use names::TaskRun;
 pub(super) use names::scatter;
 pub use set::TaskSet;
-pub use window::FIRST_WINDOW;
+pub use window::{Backlog, FIRST_WINDOW};
 
 use super::job::{Tally, counts_for};
 use super::{TimelineEvent, Workload};
@@ -69,6 +69,12 @@ pub struct Tasks {
     pub(crate) ending: Option<TasksEnding>,
     /// The latest request to rerun tasks, and their number. Its client repeats it if the response is lost.
     pub(crate) last_rerun: Option<(Uid, u32)>,
+    /// The cancelled indexes that `maxFailed` kept from running. A rerun includes them by default.
+    #[n(20, default, level = 8)]
+    pub(crate) left_out: TaskSet,
+    /// The failed indexes that the latest rerun left alone. They don't count towards `maxFailed` again.
+    #[n(21, default, level = 8)]
+    pub(crate) earlier_failures: u32,
     #[n(skip)]
     pub(crate) spec: Arc<WorkloadSpec>,
 }
@@ -143,7 +149,13 @@ impl Tasks {
     pub(crate) fn reopen(&mut self, indexes: &IndexSet) {
         self.failed.transfer(indexes, &mut self.waiting);
         self.cancelled.transfer(indexes, &mut self.waiting);
+        self.left_out.transfer(indexes, &mut TaskSet::default());
         self.ending = None;
+    }
+
+    /// Returns the indexes that a rerun chooses by default.
+    pub(crate) fn failed_or_left_out(&self) -> IndexSet {
+        IndexSet::from_ranges(self.failed.ranges().chain(self.left_out.ranges()))
     }
 
     /// Puts the tasks that are created from now on at the end of the queue.
@@ -233,6 +245,14 @@ impl Workload {
             progress.verdict =
                 progress.verdict.or(after.verdict.filter(|verdict| *verdict == JobVerdict::PodFailurePolicy));
         }
+    }
+
+    /// Returns the indexes of an array that must not start, because it has reached `maxFailed`.
+    pub(crate) fn beyond_max_failed(&self) -> Option<IndexSet> {
+        let limit = self.spec.array.as_ref()?.max_failed?;
+        let tasks =
+            self.tasks.as_ref().filter(|tasks| tasks.failed.len().saturating_sub(tasks.earlier_failures) >= limit)?;
+        Some(IndexSet::from_ranges(tasks.waiting.ranges().chain(tasks.queued.ranges()))).filter(|rest| !rest.is_empty())
     }
 
     /// Returns the rule that ends a Job whose indexes run as tasks, unless it is ending already.

@@ -8,7 +8,7 @@ use protocol::workload::{GroupNeed, IndexSet, MAX_MEMBERS, Task};
 
 use super::{TaskRun, Tasks};
 use crate::lifecycle::Phase;
-use crate::state::{JobHistory, State, Workload};
+use crate::state::{JobHistory, QueueKey, State, Workload};
 
 /// How many tasks of a parent are queued before any runs.
 pub const FIRST_WINDOW: u32 = 256;
@@ -18,6 +18,15 @@ const WINDOW_PER_RUNNING: u32 = 4;
 const MAX_WINDOW: u32 = 2_048;
 /// With this many queued workloads, windows begin with one task. Otherwise a list of arrays would stall the log.
 const LONG_QUEUE: u64 = 20_000;
+
+/// The tasks of a parent that wait for capacity.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Backlog {
+    /// Those that are in the queue.
+    pub queued: u32,
+    /// Those that will follow them at the same position.
+    pub waiting: u32,
+}
 
 impl Tasks {
     /// Returns how many of the waiting indexes could run now.
@@ -74,6 +83,8 @@ impl State {
             has_final_failure: false,
             ending: None,
             last_rerun: None,
+            left_out: Default::default(),
+            earlier_failures: 0,
             spec: Arc::new(spec.for_tasks()),
         }
     }
@@ -91,6 +102,14 @@ impl State {
 }
 
 impl Workload {
+    /// Returns a parent's backlog, and the position of the last task that it has created. A parent that only waits for
+    /// its own tasks or for dependencies delays nobody, and has none.
+    pub(crate) fn backlog(&self) -> Option<(QueueKey, Backlog)> {
+        let tasks = self.tasks.as_ref().filter(|tasks| !tasks.queued.is_empty() && !self.is_dependent())?;
+        let position = QueueKey::new(self.spec.priority, tasks.queued_at, tasks.next_order.saturating_sub(1));
+        Some((position, Backlog { queued: tasks.queued.len(), waiting: tasks.waiting.len() }))
+    }
+
     /// Turns a waiting index into a queued task. `submitted` is [`State::submitted`].
     pub(crate) fn take_task(&mut self, run: TaskRun, submitted: &mut u64, created: LogIndex) -> Option<Workload> {
         let key = self.task_key(run.index)?;

@@ -219,6 +219,27 @@ tests:
     alert_rule_test:
       - {alertname: TidewaterClusterLost, eval_time: 6m, exp_alerts: []}
 
+  - name: TidewaterAgentDiskFull fires
+    interval: 1m
+    input_series:
+      - {series: 'tidewater_cluster_agent_disk_full{instance="a", member_cluster="east"}', values: 1 1 stale}
+      - {series: 'tidewater_cluster_agent_disk_full{instance="b", member_cluster="east"}', values: _ _ _ 1+0x70}
+    alert_rule_test:
+      - alertname: TidewaterAgentDiskFull
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {member_cluster: east, severity: warning}
+            exp_annotations:
+              summary: An agent's disk is full or nearly full.
+              description: Logs in east lose lines, and jobs that run as processes may not start.
+              runbook: docs/tasks/troubleshooting.md#tidewateragentdiskfull
+  - name: TidewaterAgentDiskFull stays quiet
+    interval: 1m
+    input_series:
+      - {series: 'tidewater_cluster_agent_disk_full{instance="a", member_cluster="east"}', values: 1 1 0+0x70}
+    alert_rule_test:
+      - {alertname: TidewaterAgentDiskFull, eval_time: 6m, exp_alerts: []}
+
   - name: TidewaterClusterStale fires
     interval: 1m
     input_series:

@@ -83,7 +83,7 @@ fn code(error: &anyhow::Error) -> u8 {
     }
     match error.downcast_ref::<ClientError>() {
         Some(ClientError::Code(_) | ClientError::BadServer { .. } | ClientError::BadProxy(_)) => 2,
-        Some(ClientError::Unreachable { .. } | ClientError::Untrusted { .. }) => 4,
+        Some(ClientError::Unreachable { .. } | ClientError::Untrusted { .. } | ClientError::IncompleteLog { .. }) => 4,
         Some(ClientError::Refused { status, .. }) => match (status.code, status.reason.as_str()) {
             (404, _) => 3,
             (400 | 422, _) => 2,

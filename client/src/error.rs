@@ -53,6 +53,12 @@ pub enum ClientError {
         /// Whether an earlier attempt of the same request may have reached the server.
         retried: bool,
     },
+    /// A log broke off, and could not be resumed.
+    #[error("the log is incomplete: {cause}")]
+    IncompleteLog {
+        /// The last error.
+        cause: String,
+    },
     /// A workload that was waited for does not exist, or not any more.
     #[error("workload {workload} does not exist, or was deleted")]
     Gone {

@@ -63,6 +63,11 @@ impl Servers {
         self.all[self.current.load(Ordering::Relaxed)].to_string()
     }
 
+    /// Lets the next request begin with another server.
+    pub(crate) fn skip_current(&self) {
+        self.current.store((self.current.load(Ordering::Relaxed) + 1) % self.all.len(), Ordering::Relaxed);
+    }
+
     /// Returns each address alone.
     pub(crate) fn each(&self) -> impl Iterator<Item = Self> {
         self.all.iter().map(|server| Self { all: [server.clone()].into(), current: Arc::default() })

@@ -15,12 +15,19 @@ const MAX_LINE: usize = 16 * 1024 * 1024;
 /// The body of a response, as it arrives.
 pub struct ByteStream {
     server: String,
+    content_type: Option<reqwest::header::HeaderValue>,
     chunks: Pin<Box<dyn Stream<Item = reqwest::Result<Vec<u8>>> + Send>>,
 }
 
 impl ByteStream {
     pub(crate) fn new(server: String, response: reqwest::Response) -> Self {
-        Self { server, chunks: Box::pin(response.bytes_stream().map(|chunk| chunk.map(|bytes| bytes.to_vec()))) }
+        let content_type = response.headers().get(reqwest::header::CONTENT_TYPE).cloned();
+        let chunks = Box::pin(response.bytes_stream().map(|chunk| chunk.map(|bytes| bytes.to_vec())));
+        Self { server, content_type, chunks }
+    }
+
+    pub(crate) fn has_type(&self, media_type: &str) -> bool {
+        self.content_type.as_ref().is_some_and(|own| own.as_bytes().starts_with(media_type.as_bytes()))
     }
 
     /// Returns the next bytes, or `None` at the end.

@@ -46,6 +46,26 @@ pub struct LogQuery {
     pub follow: bool,
 }
 
+impl LogQuery {
+    pub(crate) fn parameters(self, window: LogWindow) -> Vec<(&'static str, String)> {
+        let Self { attempt, worker, follow } = self;
+        let mut query = vec![];
+        query.extend(window.tail.map(|lines| ("tailLines", lines.to_string())));
+        query.extend(window.since.map(|time| ("sinceTime", humantime::format_rfc3339_millis(time).to_string())));
+        query.extend(window.timestamps.then(|| ("timestamps", "true".to_owned())));
+        if let Some(worker) = worker {
+            query.push(("worker", worker.to_string()));
+        }
+        if follow {
+            query.push(("follow", "true".to_owned()));
+        }
+        if let Some(attempt) = attempt {
+            query.push(("attempt", attempt.to_string()));
+        }
+        query
+    }
+}
+
 /// Selects the recent part of a log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LogWindow {
@@ -115,21 +135,7 @@ impl Client {
         log: LogQuery,
         window: LogWindow,
     ) -> Result<ByteStream, ClientError> {
-        let LogQuery { attempt, worker, follow } = log;
-        let mut query = vec![];
-        query.extend(window.tail.map(|lines| ("tailLines", lines.to_string())));
-        query.extend(window.since.map(|time| ("sinceTime", humantime::format_rfc3339_millis(time).to_string())));
-        query.extend(window.timestamps.then(|| ("timestamps", "true".to_owned())));
-        if let Some(worker) = worker {
-            query.push(("worker", worker.to_string()));
-        }
-        if follow {
-            query.push(("follow", "true".to_owned()));
-        }
-        if let Some(attempt) = attempt {
-            query.push(("attempt", attempt.to_string()));
-        }
-        self.open(&["logs", key.namespace.as_str(), key.name.as_str()], &query).await
+        self.open(&["logs", key.namespace.as_str(), key.name.as_str()], &log.parameters(window)).await
     }
 
     /// Cancels a workload and returns its record. If `is_immediate`, it gets no grace period.

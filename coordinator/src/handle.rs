@@ -13,6 +13,7 @@ use engine::state::Workload;
 use protocol::control::PageRequest;
 use protocol::identity::Identity;
 use protocol::ids::{AttemptId, ClusterName, LogIndex, ReplicaId, Term, Uid, UnixMs, WorkloadKey};
+use protocol::log_position::LogHints;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
@@ -228,6 +229,8 @@ pub enum Request {
     Logs {
         /// The log.
         question: LogQuery,
+        /// What its agent may leave out.
+        hints: LogHints,
         /// The receiver of the log. Reading ends when it is dropped.
         chunks: mpsc::Sender<Result<Vec<u8>, LogFailure>>,
     },
@@ -286,6 +289,12 @@ pub enum LogFailure {
     /// The log could not be opened, or broke off. It may exist.
     #[error("the log was interrupted: {0}")]
     Interrupted(String),
+}
+
+impl LogFailure {
+    pub(crate) fn shutting_down() -> Self {
+        Self::Interrupted("this coordinator is shutting down".into())
+    }
 }
 
 /// A request for the log of an attempt.
@@ -395,15 +404,21 @@ impl Handle {
 
     /// Returns the log of an attempt in chunks.
     pub fn logs(&self, question: LogQuery) -> mpsc::Receiver<Result<Vec<u8>, LogFailure>> {
-        let (chunks, receiver) = mpsc::channel(16);
-        // If the core has ended, the sender is dropped, which ends the stream.
-        let _ = self.requests.send(Request::Logs { question, chunks });
+        self.logs_with(question, LogHints::default())
+    }
+
+    /// Does the same, but lets the agent leave out some parts.
+    pub fn logs_with(&self, question: LogQuery, hints: LogHints) -> mpsc::Receiver<Result<Vec<u8>, LogFailure>> {
+        let (chunks, receiver) = mpsc::channel(4);
+        if self.requests.send(Request::Logs { question, hints, chunks: chunks.clone() }).is_err() {
+            let _ = chunks.try_send(Err(LogFailure::shutting_down()));
+        }
         receiver
     }
 
     /// Connects to the web page of an attempt.
     pub async fn page(&self, cluster: ClusterName, attempt: AttemptId) -> Result<PageConnection, PageError> {
-        self.tunnel(cluster, PageRequest { attempt, target: None }).await
+        self.tunnel(cluster, PageRequest { attempt, target: None, is_of_admin: false }).await
     }
 
     /// Opens a tunnel into an attempt.

@@ -68,6 +68,8 @@ spec:
             - --coordinator=2=$(COORDINATOR_2)
             - --coordinator=3=$(COORDINATOR_3)
           env:
+            - name: TIDEWATER_AGENT_MAX_LOGS
+              value: 5120Mi
             - name: CLUSTER
               valueFrom:
                 configMapKeyRef:
@@ -123,6 +125,7 @@ spec:
               memory: 1Gi
             requests:
               cpu: 100m
+              ephemeral-storage: 7Gi
               memory: 256Mi
           securityContext:
             allowPrivilegeEscalation: false
@@ -141,7 +144,7 @@ spec:
               mountPath: /settings
               readOnly: true
       volumes:
-        # Logs of ended attempts that this replica managed, and its name, with which it regains the
+        # Logs of the attempts that this replica managed, cached code, and its name, with which it regains the
         # Lease sooner after a restart.
         - name: data
           emptyDir:

@@ -161,7 +161,7 @@ agent:
   # One replica is active, and the others stand by.
   replicas: 2
   zoneSpread: preferred
-  # Space for the logs of ended attempts.
+  # The size of its volume. Logs take at most half of it, and cached code up to 2Gi.
   logsSizeLimit: 10Gi
 
   # Settings for the pods of jobs, not for the agent's own.
@@ -185,7 +185,8 @@ agent:
   provisioningRequests: false
 
   resources:
-    requests: {cpu: 100m, memory: 256Mi}
+    # A node that runs out of disk space first evicts the pods that use more than they request.
+    requests: {cpu: 100m, memory: 256Mi, ephemeral-storage: 7Gi}
     limits: {memory: 1Gi}
   nodeSelector: {}
   tolerations: []

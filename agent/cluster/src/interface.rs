@@ -218,6 +218,11 @@ pub enum Input {
     Prices(Vec<Price>),
     /// The kinds that the cluster serves now.
     Kinds(std::collections::BTreeSet<String>),
+    /// The disk that its attempts use has become full, or has room again.
+    Disk {
+        /// True while no attempt could start.
+        is_full: bool,
+    },
     /// Time passed.
     Tick,
 }

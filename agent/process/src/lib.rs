@@ -19,6 +19,7 @@ mod ports;
 mod prepare;
 mod python;
 mod ray;
+mod retention;
 mod settle;
 mod spark;
 mod tokens;
@@ -33,7 +34,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use protocol::codec::{decode_record, encode_record};
 use protocol::control::{AttemptState, LaunchOrder};
@@ -45,6 +46,7 @@ use tokio::sync::{mpsc, watch};
 pub use logs::{LogError, LogFile, LogStream};
 pub use python::{Progress, ProvisionError};
 pub use ray::install as install_ray;
+use retention::{FORGOTTEN, recorded_attempts};
 use tracing::Instrument;
 pub use users::JobUsers;
 
@@ -324,7 +326,11 @@ impl ProcessRuntime {
                 let state = self.inner.mark_unreadable(attempt, handle, &cause);
                 self.inner.emit(attempt, handle, state).await;
             }
-            Err(cause) => return Err(self.inner.failed(attempt, cause)),
+            // An error would report the attempt as gone while it runs. The agent's journal has the order too.
+            Err(cause) => {
+                tracing::warn!(%attempt, %cause, "the order to stop is not in the attempt's folder");
+                handle.stop.send_replace(Some(stop));
+            }
         }
         Ok(())
     }
@@ -460,7 +466,10 @@ impl Runtime for ProcessRuntime {
         }
         let record = self.inner.record(attempt);
         blocking(move || match record.dir().is_dir() {
-            true => durable::write(&record.path(FORGOTTEN), b""),
+            true => {
+                record.release_space();
+                durable::write(&record.path(FORGOTTEN), b"")
+            }
             false => Ok(()),
         })
         .await
@@ -483,8 +492,6 @@ pub async fn provision(cache_dir: &Path, framework: Framework, progress: Progres
     }
 }
 
-const FORGOTTEN: &str = "forgotten";
-
 /// Makes an order durable. Returns false if the attempt already has a record.
 fn store_order(record: &GuardRecord, order: &AttemptOrder) -> io::Result<bool> {
     if record.dir().exists() {
@@ -492,6 +499,7 @@ fn store_order(record: &GuardRecord, order: &AttemptOrder) -> io::Result<bool> {
     }
     private_dir(&record.path("logs"))?;
     private_dir(&record.path("work"))?;
+    record.reserve_space()?;
     order.write(record)?;
     if let Some(parent) = record.dir().parent() {
         std::fs::File::open(parent)?.sync_all()?;
@@ -503,28 +511,6 @@ fn store_order(record: &GuardRecord, order: &AttemptOrder) -> io::Result<bool> {
 fn private_dir(path: &Path) -> io::Result<()> {
     use std::os::unix::fs::DirBuilderExt;
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
-}
-
-/// Returns the attempts that are not forgotten. Deletes forgotten ones after the retention time.
-fn recorded_attempts(attempts: &Path, retention: Duration) -> io::Result<Vec<AttemptId>> {
-    let mut found = Vec::new();
-    for entry in std::fs::read_dir(attempts)? {
-        let entry = entry?;
-        let Some(attempt) = entry.file_name().to_str().and_then(|name| name.parse::<AttemptId>().ok()) else {
-            continue;
-        };
-        match std::fs::metadata(entry.path().join(FORGOTTEN)) {
-            Err(_) => found.push(attempt),
-            Ok(meta) => {
-                let age = SystemTime::now().duration_since(meta.modified()?).unwrap_or_default();
-                if age > retention {
-                    std::fs::remove_dir_all(entry.path())?;
-                }
-            }
-        }
-    }
-    found.sort();
-    Ok(found)
 }
 
 /// Converts an outcome to the state that is reported.

@@ -1,26 +1,23 @@
 //! Reads the logs of attempts while they grow and afterwards.
 
-use std::collections::VecDeque;
-use std::fs;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
-use agent_runtime::guard::log_file::open_log;
-use agent_runtime::guard::log_times::LineTimes;
+use agent_runtime::guard::executors::executor_folders;
+use agent_runtime::guard::output::HAS_COPIES;
 use agent_runtime::guard::record::GuardRecord;
+use agent_runtime::logs::{self, MemberReader, Segment};
 use agent_runtime::members;
 use bytes::Bytes;
 use protocol::log_lines::LinePrefix;
-use tokio::fs::File;
-use tokio::io::AsyncReadExt;
+use protocol::log_position::LogHints;
 
-use super::AttemptOrder;
+use super::{AttemptOrder, blocking};
 
 /// Interval at which a followed log is checked.
 const POLL: Duration = Duration::from_millis(200);
-/// The maximum number of bytes per piece.
-const CHUNK_BYTES: usize = 64 * 1024;
 
 /// An error while reading a log.
 #[derive(Debug, thiserror::Error)]
@@ -46,7 +43,7 @@ pub enum LogError {
 pub struct LogFile {
     /// Its name: a member, `driver`, `guard`, or an executor such as `executor-0`.
     pub member: String,
-    /// The file.
+    /// The file with its first segment.
     pub path: PathBuf,
     /// True for output of the user's program, false for output of the runtime.
     pub primary: bool,
@@ -56,27 +53,33 @@ pub struct LogFile {
 
 /// Returns all logs of an attempt, sorted by name.
 pub(super) fn files(record: &GuardRecord) -> Result<Vec<LogFile>, LogError> {
-    let dir = record.path("logs");
-    if !dir.is_dir() {
-        return Err(LogError::Unknown);
-    }
-    let order: Option<AttemptOrder> = AttemptOrder::read(record)?;
-    let batch = order.is_some_and(|order| order.launch.spec.batch.is_some());
-    let mut found = Vec::new();
-    for entry in fs::read_dir(&dir)? {
-        let path = entry?.path();
-        let Some(member) = path.file_name().and_then(|n| n.to_str()).and_then(|n| n.strip_suffix(".log")) else {
-            continue;
-        };
-        let metadata = fs::symlink_metadata(&path)?;
-        if metadata.is_file() {
-            let primary = if batch { member != "guard" } else { member == "driver" };
-            found.push(LogFile { member: member.to_owned(), bytes: metadata.len(), primary, path: path.clone() });
+    let is_batch = AttemptOrder::read(record)?.is_some_and(|order| order.launch.spec.batch.is_some());
+    let file = |(member, segments): (String, Vec<Segment>)| {
+        let bytes = segments.last().map(|last| last.offset + last.length())?;
+        Some(LogFile { primary: is_primary(&member, is_batch), member, path: segments.first()?.log.clone(), bytes })
+    };
+    Ok(segments(record)?.into_iter().filter_map(file).collect())
+}
+
+fn is_primary(member: &str, is_batch: bool) -> bool {
+    if is_batch { member != "guard" } else { member == "driver" }
+}
+
+/// Returns the segments of all members, sorted by name.
+fn segments(record: &GuardRecord) -> Result<Vec<(String, Vec<Segment>)>, LogError> {
+    let folder = record.path("logs");
+    let mut members = match logs::list(&folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(LogError::Unknown),
+        listed => Vec::from_iter(listed?),
+    };
+    // Guards before 0.4.0 leave these where Spark writes them.
+    if !folder.join(HAS_COPIES).exists() {
+        for (member, own) in executor_folders(&folder) {
+            members.push((member, vec![Segment { offset: 0, log: own.join("stderr"), marks: own.join("no-times") }]));
         }
     }
-    found.extend(executors(&dir.join("executors")));
-    found.sort_by(|a, b| natural(&a.member).cmp(&natural(&b.member)));
-    Ok(found)
+    members.sort_by(|(one, _), (other, _)| natural(one).cmp(&natural(other)));
+    Ok(members)
 }
 
 /// Returns the member name of a worker.
@@ -90,20 +93,6 @@ pub(super) fn worker(record: &GuardRecord, number: u32) -> Result<String, LogErr
     Ok(format!("{group}-{index}"))
 }
 
-/// Returns the logs of Spark's executors, which are in `APPLICATION/NUMBER/`.
-fn executors(dir: &Path) -> Vec<LogFile> {
-    let list = |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten().map(|e| e.path()).collect::<Vec<_>>();
-    let numbers = list(dir).iter().flat_map(|app| list(app)).collect::<Vec<_>>();
-    numbers
-        .into_iter()
-        .filter_map(|number| {
-            let member = format!("executor-{}", number.file_name()?.to_str()?);
-            let path = number.join("stderr");
-            Some(LogFile { member, bytes: fs::metadata(&path).ok()?.len(), primary: false, path })
-        })
-        .collect()
-}
-
 /// Returns a sort key that puts `workers-10` after `workers-9`.
 fn natural(name: &str) -> (&str, u64) {
     match name.rsplit_once('-').and_then(|(group, index)| Some((group, index.parse().ok()?))) {
@@ -115,135 +104,148 @@ fn natural(name: &str) -> (&str, u64) {
 /// An open log that is read in pieces. If it combines several members, it consists of whole lines,
 /// each with its member's name as a prefix.
 pub struct LogStream {
+    /// `None` after the end or an error.
+    reading: Option<Box<Reading>>,
+}
+
+struct Reading {
     record: GuardRecord,
     member: Option<String>,
+    is_batch: bool,
     follow: bool,
-    open: Vec<OpenLog>,
-    ready: VecDeque<Bytes>,
     /// True if each line has a prefix.
     named: bool,
     has_times: bool,
-    /// True if everything was read and only `ready` is left.
-    done: bool,
+    hints: LogHints,
+    open: BTreeMap<String, OpenLog>,
+    /// The members that may have more in this round.
+    turns: VecDeque<String>,
+    /// True if all that will ever be written was there when this round began.
+    is_last_round: bool,
+    /// The end of the pause after this round.
+    next_round: Instant,
 }
 
 struct OpenLog {
-    member: String,
-    file: File,
-    times: Option<LineTimes>,
+    reader: MemberReader,
     lines: LinePrefix,
+}
+
+enum Step {
+    Piece(Vec<u8>),
+    PauseUntil(Instant),
+    End,
 }
 
 impl LogStream {
     pub(super) fn open(record: GuardRecord, member: Option<&str>, follow: bool) -> Result<Self, LogError> {
-        let known = files(&record)?;
-        if let Some(member) = member
-            && !follow
-            && !known.iter().any(|file| file.member == member)
-        {
-            let known = known.into_iter().map(|file| file.member).collect();
+        let known = Vec::from_iter(segments(&record)?.into_iter().map(|(member, _)| member));
+        if let Some(member) = member.filter(|member| !follow && !known.iter().any(|own| own == member)) {
             return Err(LogError::NoMember { member: member.to_owned(), known });
         }
-        let order: Option<AttemptOrder> = AttemptOrder::read(&record)?;
-        let several = order.is_some_and(|order| {
-            let shares = order.launch.placement.iter().flat_map(|group| &group.nodes);
-            order.launch.spec.batch.is_some() && shares.map(|share| u64::from(share.members)).sum::<u64>() > 1
-        });
-        Ok(Self {
+        let batch = AttemptOrder::read(&record)?.map(|order| order.launch).filter(|launch| launch.spec.batch.is_some());
+        let members: u32 = batch.iter().flat_map(|launch| &launch.placement).map(|group| group.members()).sum();
+        let reading = Reading {
             record,
-            named: member.is_none() && several,
             member: member.map(str::to_owned),
+            is_batch: batch.is_some(),
             follow,
-            open: vec![],
-            ready: VecDeque::new(),
+            named: member.is_none() && members > 1,
             has_times: false,
-            done: false,
-        })
+            hints: LogHints::default(),
+            open: BTreeMap::new(),
+            turns: VecDeque::new(),
+            is_last_round: false,
+            next_round: Instant::now(),
+        };
+        Ok(Self { reading: Some(Box::new(reading)) })
     }
 
     /// Lets each line begin with its time, if that is known.
-    pub fn with_times(self) -> Self {
-        Self { has_times: true, ..self }
+    pub fn with_times(mut self) -> Self {
+        self.reading.iter_mut().for_each(|reading| reading.has_times = true);
+        self
+    }
+
+    /// Leaves out parts that the reader doesn't need.
+    pub fn with_hints(mut self, hints: &LogHints) -> Self {
+        self.reading.iter_mut().for_each(|reading| reading.hints.clone_from(hints));
+        self
     }
 
     /// Returns the next piece, or `None` at the end. The call may only be cancelled between pieces.
     pub async fn next(&mut self) -> Option<io::Result<Bytes>> {
         loop {
-            if let Some(piece) = self.ready.pop_front() {
-                return Some(Ok(piece));
-            }
-            match self.read_available().await {
-                Ok(true) => {}
-                Ok(false) => return None,
-                Err(e) => {
-                    self.done = true;
-                    return Some(Err(e));
+            let mut reading = self.reading.take()?;
+            let (step, reading) = blocking(move || (reading.step(), reading)).await;
+            match step {
+                Err(error) => return Some(Err(error)),
+                Ok(Step::End) => return None,
+                Ok(Step::Piece(piece)) => {
+                    self.reading = Some(reading);
+                    return Some(Ok(piece.into()));
+                }
+                Ok(Step::PauseUntil(end)) => {
+                    self.reading = Some(reading);
+                    tokio::time::sleep_until(end.into()).await;
                 }
             }
         }
     }
-
-    /// Reads what is available. Returns false at the end.
-    async fn read_available(&mut self) -> io::Result<bool> {
-        if self.done {
-            return Ok(false);
-        }
-        // Checked before the files are read, so that no output is missed that was written before
-        // the end.
-        let last = !self.follow || self.is_final()?;
-        self.open_new().await?;
-        let mut has_read = false;
-        for reading in &mut self.open {
-            has_read |= reading.read(&mut self.ready).await?;
-        }
-        if has_read {
-            return Ok(true);
-        }
-        if last {
-            self.done = true;
-            for reading in &mut self.open {
-                self.ready.extend(Some(reading.lines.end_line()).filter(|line| !line.is_empty()).map(Bytes::from));
-            }
-            return Ok(!self.ready.is_empty());
-        }
-        tokio::time::sleep(POLL).await;
-        Ok(true)
-    }
-
-    fn is_final(&self) -> io::Result<bool> {
-        // If the record was deleted, the attempt has ended too.
-        Ok(!self.record.dir().exists() || self.record.outcome()?.is_some_and(|outcome| outcome.gone))
-    }
-
-    async fn open_new(&mut self) -> io::Result<()> {
-        let files = match files(&self.record) {
-            Ok(files) => files,
-            Err(LogError::Io(e)) => return Err(e),
-            Err(_) => return Ok(()),
-        };
-        for found in files {
-            let wanted = self.member.as_ref().map_or(found.primary, |member| *member == found.member);
-            if wanted && !self.open.iter().any(|reading| reading.member == found.member) {
-                let folder = self.record.path("logs");
-                let file = File::from_std(open_log(&folder, &found.path)?);
-                let times = self.has_times.then(|| LineTimes::open(&folder, &found.path)).flatten();
-                let lines = LinePrefix::of_member(self.named.then_some(&found.member), times.is_some(), self.follow);
-                self.open.push(OpenLog { member: found.member, file, times, lines });
-            }
-        }
-        Ok(())
-    }
 }
 
-impl OpenLog {
-    /// Returns false if there was nothing new.
-    async fn read(&mut self, ready: &mut VecDeque<Bytes>) -> io::Result<bool> {
-        let mut piece = Vec::with_capacity(CHUNK_BYTES);
-        let length = (&mut self.file).take(CHUNK_BYTES as u64).read_to_end(&mut piece).await?;
-        if let Some(times) = self.times.as_mut().filter(|_| length > 0) {
-            piece = times.add(&piece)?;
+impl Reading {
+    fn step(&mut self) -> io::Result<Step> {
+        loop {
+            let Some(member) = self.turns.pop_front() else {
+                if self.is_last_round {
+                    return Ok(Step::End);
+                }
+                if Instant::now() < self.next_round {
+                    return Ok(Step::PauseUntil(self.next_round));
+                }
+                self.begin_round()?;
+                continue;
+            };
+            let piece = self.read(member)?;
+            if !piece.is_empty() {
+                return Ok(Step::Piece(piece));
+            }
         }
-        ready.extend(Some(self.lines.pass(&piece)).filter(|lines| !lines.is_empty()).map(Bytes::from));
-        Ok(length > 0)
+    }
+
+    /// Reads a piece of a member's log, and gives the member another turn unless that was the last of this round.
+    fn read(&mut self, member: String) -> io::Result<Vec<u8>> {
+        let Some(log) = self.open.get_mut(&member) else { return Ok(vec![]) };
+        let list = || Ok(logs::list(&self.record.path("logs"))?.remove(&member).unwrap_or_default());
+        let piece = log.reader.read_to_end(self.has_times, list)?;
+        let Some(piece) = piece else { return Ok(if self.is_last_round { log.lines.end_line() } else { vec![] }) };
+        self.turns.push_back(member);
+        Ok(log.lines.pass(&piece))
+    }
+
+    /// Finds new members and segments. A round reads what these have now, so that none waits for a faster one.
+    fn begin_round(&mut self) -> io::Result<()> {
+        // Checked before the files are listed, so that no output is missed that was written before the end.
+        self.is_last_round = !self.follow || self.record.outcome()?.is_some_and(|outcome| outcome.gone);
+        self.next_round = Instant::now() + POLL;
+        for (member, segments) in segments(&self.record).map_err(io::Error::other)? {
+            if !self.member.as_ref().map_or_else(|| is_primary(&member, self.is_batch), |wanted| *wanted == member) {
+                continue;
+            }
+            if let Some(log) = self.open.get_mut(&member) {
+                log.reader.refresh(segments);
+                log.reader.stop_at_current_end();
+            } else {
+                let name = self.named.then_some(member.as_str());
+                let mut reader = MemberReader::new(&self.record.path("logs"), segments);
+                reader.seek(&self.hints, name.unwrap_or_default())?;
+                reader.stop_at_current_end();
+                let lines = LinePrefix::of_member(name, self.has_times, self.follow);
+                self.open.insert(member.clone(), OpenLog { reader, lines });
+            }
+            self.turns.push_back(member);
+        }
+        Ok(())
     }
 }

@@ -8,6 +8,7 @@ pub mod backoff;
 pub mod clock;
 pub mod code;
 pub mod guard;
+pub mod logs;
 pub mod members;
 pub mod page;
 pub mod ray_job;

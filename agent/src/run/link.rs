@@ -8,12 +8,12 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use protocol::codec::IntegerLists;
-use protocol::control::{AgentMessage, AgentSetup, CoordinatorMessage, LogRequest, NO_LOG, NO_WORKER_LOG, Opening};
+use protocol::control::{AgentMessage, AgentSetup, CoordinatorMessage, DiskState, Opening};
 use protocol::ids::ReplicaId;
 use protocol::quic::{
     Address, FrameError, accepts_facts, column_encoding, read_frame, read_known_frame, write_agent_frame,
 };
-use quinn::{Connection, ConnectionError, Endpoint, RecvStream, SendStream, VarInt};
+use quinn::{Connection, ConnectionError, Endpoint, RecvStream, SendStream};
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::TaskTracker;
 
@@ -21,12 +21,13 @@ use super::certificates::Certificates;
 use super::connector::Connector;
 use super::core::CoreEvent;
 use super::fault::{Cause, Fault};
+use super::logs;
 use super::outbox::Outbox;
 use super::pages::Pages;
 use super::tokens::TokenIssuers;
 use crate::cluster::Input;
 use crate::kube::Facts;
-use crate::runtime::any::{AnyLog, AnyLogError, AnyRuntime};
+use crate::runtime::any::AnyRuntime;
 
 /// The maximum number of queued messages per connection.
 const QUEUE: usize = 1024;
@@ -49,17 +50,13 @@ pub struct Link {
     pub certificates: Certificates,
     /// Whether the cluster lacks its admission policies.
     pub lacks_policies: watch::Receiver<bool>,
+    /// How full the agent's disk is.
+    pub disk: watch::Receiver<DiskState>,
     /// The scheduling facts of a Kubernetes cluster.
     pub facts: Option<watch::Receiver<Facts>>,
     /// The tracker of the tasks that serve requests.
     pub tasks: TaskTracker,
 }
-
-/// How often, and at which interval, a followed log is looked for before it exists.
-const LOG_TRIES: u32 = 100;
-/// The code with which a stream is reset if its log may exist, but can't be read.
-const LOG_FAILED: u32 = 1;
-const LOG_WAIT: Duration = Duration::from_millis(100);
 
 /// Opens a socket that can reach all of these addresses. A host name may later resolve to IPv4 or
 /// IPv6, so the socket supports both if the machine does.
@@ -130,6 +127,7 @@ impl Link {
             let setup = AgentSetup {
                 renewed_by: self.certificates.renewed_by(),
                 lacks_policies: *self.lacks_policies.borrow(),
+                disk: *self.disk.borrow(),
                 failed_orders: match &self.runtime {
                     AnyRuntime::Kubernetes(runtime) => runtime.failed_node_orders(),
                     AnyRuntime::Process(_) => vec![],
@@ -176,7 +174,7 @@ impl Link {
                     let (runtime, pages, connection) = (self.runtime.clone(), self.pages.clone(), connection.clone());
                     self.tasks.spawn(async move {
                         match read_frame::<Opening>(&mut receive).await {
-                            Ok(Some(Opening::Log(request))) => serve_log(runtime, connection, request, send).await,
+                            Ok(Some(Opening::Log(request))) => logs::serve(runtime, request, send).await,
                             Ok(Some(Opening::Page(request))) => {
                                 pages.serve(runtime, connection, request, send, receive).await;
                             }
@@ -210,64 +208,6 @@ async fn write(mut stream: SendStream, mut outbox: Outbox, columns: IntegerLists
         }
     }
     "this end fell too far behind".into()
-}
-
-/// Opens a log. A log to be followed may appear shortly after its attempt was accepted.
-async fn open_log(runtime: &AnyRuntime, request: &LogRequest) -> Result<AnyLog, AnyLogError> {
-    let mut tries = if request.follow { LOG_TRIES } else { 0 };
-    loop {
-        let opened = match &request.container {
-            _ if request.events => runtime.events(request.attempt).await,
-            Some(container) => runtime.container_log(request.attempt, request.worker, container, request.follow).await,
-            None => runtime.logs(request.attempt, request.worker, request.follow).await,
-        };
-        match opened {
-            Err(_) if tries > 0 => tries -= 1,
-            opened => return opened,
-        }
-        tokio::time::sleep(LOG_WAIT).await;
-    }
-}
-
-/// Sends a requested log until it ends or the coordinator stops reading.
-async fn serve_log(runtime: AnyRuntime, connection: Connection, request: LogRequest, mut send: SendStream) {
-    let mut stream = match open_log(&runtime, &request).await {
-        Ok(stream) if request.timestamps => stream.with_times(),
-        Ok(stream) => stream,
-        Err(error) => {
-            tracing::debug!(attempt = %request.attempt, %error, "no log");
-            let code = match error {
-                _ if error.is_missing_worker() => NO_WORKER_LOG,
-                _ if error.is_missing() => NO_LOG,
-                _ => LOG_FAILED,
-            };
-            let _ = send.reset(VarInt::from_u32(code));
-            return;
-        }
-    };
-    loop {
-        let piece = tokio::select! {
-            piece = stream.next() => piece,
-            _ = send.stopped() => return,
-            _ = connection.closed() => return,
-        };
-        match piece {
-            None => break,
-            Some(Ok(bytes)) => {
-                if send.write_chunk(bytes).await.is_err() {
-                    return;
-                }
-            }
-            Some(Err(error)) => {
-                tracing::warn!(attempt = %request.attempt, %error, "a log was interrupted");
-                let _ = send.reset(VarInt::from_u32(LOG_FAILED));
-                return;
-            }
-        }
-    }
-    let _ = send.finish();
-    // The stream is delivered or the connection is closed, so it can be dropped.
-    let _ = send.stopped().await;
 }
 
 #[cfg(test)]

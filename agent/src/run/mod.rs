@@ -9,9 +9,11 @@ mod connector;
 mod cordons;
 pub(crate) mod core;
 mod dial;
+mod disk;
 mod fault;
 mod health;
 mod link;
+mod logs;
 pub mod node;
 mod node_auth;
 mod nodes;
@@ -53,6 +55,7 @@ use crate::runtime::kubernetes::KubernetesSettings;
 use crate::runtime::process::JobUsers;
 use crate::runtime::tokens::TokenSource;
 use crate::runtime::{Runtime, RuntimeError, RuntimeEvent};
+pub use agent_runtime::logs::LogLimits;
 pub use candidate::{PreparedAgent, prepare};
 pub use fault::{Cause, Fault};
 pub use health::{Condition, Health, LinkCondition};
@@ -78,6 +81,8 @@ pub struct Config {
     pub guard: Vec<OsString>,
     /// The users that run attempts. Not used with Kubernetes.
     pub job_users: JobUsers,
+    /// The limits on the logs in its folder.
+    pub log_limits: LogLimits,
     /// If set, this machine's GPUs are measured as a node of the cluster.
     pub node: Option<NodeConfig>,
     /// The socket for node roles in other processes.
@@ -262,6 +267,10 @@ async fn start_prepared(
     let certificates = certificates::Certificates::new(credentials, certificate, issuers.clone());
     certificates.load().await;
     drop(standing_by);
+    let (disk_state, disk) = watch::channel(Default::default());
+    if let Some(keeper) = disk::DiskKeeper::new(&runtime, config.log_limits, disk_state) {
+        tasks.spawn(stop.clone().run_until_cancelled_owned(keeper.run(inbox.clone())));
+    }
     for connector in connectors {
         let link = link::Link {
             connector,
@@ -271,6 +280,7 @@ async fn start_prepared(
             issuers: issuers.clone(),
             certificates: certificates.clone(),
             lacks_policies: lacks_policies.clone(),
+            disk: disk.clone(),
             facts: facts.clone(),
             tasks: tasks.clone(),
         };

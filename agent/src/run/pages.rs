@@ -13,9 +13,10 @@ use crate::runtime::any::AnyRuntime;
 
 /// The maximum number of tunnels into one attempt. A browser opens six.
 const MAX_PER_ATTEMPT: usize = 32;
-/// The maximum number of all tunnels. It is three quarters of the streams of a coordinator
-/// connection, so that logs always find a free one.
-const MAX_TOTAL: usize = 96;
+/// The same for admins, so that they get in however many connections the attempt's own user has.
+const MAX_PER_ATTEMPT_OF_ADMINS: usize = 64;
+/// The maximum number of all tunnels. It suffices for three coordinators, which give each user a share of theirs.
+const MAX_TOTAL: usize = 1_536;
 /// The maximum number of characters in a reason. That many always fit into a response.
 const MAX_REASON_CHARS: usize = 900;
 
@@ -34,13 +35,11 @@ impl Pages {
         self.0.lock().expect("no holder of this lock panics")
     }
 
-    fn acquire(&self, attempt: AttemptId) -> Result<ConnectionSlot, String> {
+    fn acquire(&self, attempt: AttemptId, is_of_admin: bool) -> Result<ConnectionSlot, String> {
         let mut taken = self.lock();
         let of_attempt = taken.get(&attempt).copied().unwrap_or(0);
-        if of_attempt >= MAX_PER_ATTEMPT {
-            return Err(format!(
-                "{MAX_PER_ATTEMPT} connections to it are open, which is the maximum: close some of them"
-            ));
+        if of_attempt >= if is_of_admin { MAX_PER_ATTEMPT_OF_ADMINS } else { MAX_PER_ATTEMPT } {
+            return Err(format!("{of_attempt} connections to it are open, which is the maximum: close some of them"));
         }
         if taken.values().sum::<usize>() >= MAX_TOTAL {
             return Err(format!(
@@ -62,7 +61,7 @@ impl Pages {
     ) {
         let attempt = request.attempt;
         let opened = async {
-            let slot = self.acquire(attempt)?;
+            let slot = self.acquire(attempt, request.is_of_admin)?;
             let page = runtime.tunnel(attempt, request.target).await.map_err(|error| error.to_string())?;
             Ok::<_, String>((slot, page))
         };
@@ -123,13 +122,17 @@ mod tests {
         let attempt =
             |number: u32| format!("00000000-0000-0000-0000-000000000001-{number}").parse::<AttemptId>().unwrap();
         let pages = Pages::default();
-        let mut first: Vec<ConnectionSlot> = (0..MAX_PER_ATTEMPT).map(|_| pages.acquire(attempt(1)).unwrap()).collect();
-        assert!(pages.acquire(attempt(1)).err().unwrap().starts_with("32 connections to it"));
+        let mut first: Vec<ConnectionSlot> =
+            (0..MAX_PER_ATTEMPT).map(|_| pages.acquire(attempt(1), false).unwrap()).collect();
+        assert!(pages.acquire(attempt(1), false).err().unwrap().starts_with("32 connections to it"));
+        drop(pages.acquire(attempt(1), true).unwrap());
         let second: Vec<ConnectionSlot> =
-            (0..MAX_TOTAL - MAX_PER_ATTEMPT).map(|n| pages.acquire(attempt(10 + n as u32)).unwrap()).collect();
-        assert!(pages.acquire(attempt(3)).err().unwrap().starts_with("96 connections into jobs of this cluster"));
+            (0..MAX_TOTAL - MAX_PER_ATTEMPT).map(|n| pages.acquire(attempt(10 + n as u32), false).unwrap()).collect();
+        assert!(
+            pages.acquire(attempt(3), false).err().unwrap().starts_with("1536 connections into jobs of this cluster")
+        );
         first.pop();
-        let third = pages.acquire(attempt(3)).unwrap();
+        let third = pages.acquire(attempt(3), false).unwrap();
         drop((first, second, third));
         assert!(pages.lock().is_empty(), "nothing is kept of attempts that nobody looks at");
     }

@@ -1,7 +1,10 @@
 //! The runtime that an agent was started with.
 
+use std::path::PathBuf;
+
+use agent_runtime::logs::AttemptLogs;
 use bytes::Bytes;
-use protocol::control::{AttemptState, LaunchOrder};
+use protocol::control::{AttemptState, LaunchOrder, LogRequest};
 use protocol::ids::{AttemptId, CommandNumber, MonotonicMs};
 use protocol::tunnel::Target;
 use protocol::workload::{Features, Framework};
@@ -80,6 +83,37 @@ impl AnyLog {
 }
 
 impl AnyRuntime {
+    /// Opens the log that a coordinator requests.
+    pub async fn read_log(&self, request: &LogRequest) -> Result<AnyLog, AnyLogError> {
+        let LogRequest { attempt, worker, follow, .. } = *request;
+        match self {
+            _ if request.events => self.events(attempt).await,
+            AnyRuntime::Kubernetes(runtime) => Ok(AnyLog::Kubernetes(runtime.read_log(request).await?)),
+            AnyRuntime::Process(_) if request.container.is_some() => Err(process::LogError::Unknown.into()),
+            AnyRuntime::Process(runtime) => {
+                let member = worker.map(|number| runtime.worker(attempt, number)).transpose()?;
+                let log = runtime.logs(attempt, member.as_deref(), follow)?;
+                Ok(AnyLog::Process(log.with_hints(&request.hints.clone().unwrap_or_default())))
+            }
+        }
+    }
+
+    /// Returns the folder below which it stores logs, if it does.
+    pub fn log_root(&self) -> Option<PathBuf> {
+        match self {
+            AnyRuntime::Process(runtime) => Some(runtime.log_root()),
+            AnyRuntime::Kubernetes(runtime) => runtime.log_root(),
+        }
+    }
+
+    /// Returns the logs of all attempts there. Blocks.
+    pub fn attempt_logs(&self) -> std::io::Result<Vec<AttemptLogs>> {
+        match self {
+            AnyRuntime::Process(runtime) => runtime.attempt_logs(),
+            AnyRuntime::Kubernetes(runtime) => runtime.attempt_logs(),
+        }
+    }
+
     /// Opens an attempt's log: all output of the user's program, or that of one worker.
     pub async fn logs(&self, attempt: AttemptId, worker: Option<u32>, follow: bool) -> Result<AnyLog, AnyLogError> {
         match self {

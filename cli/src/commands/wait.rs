@@ -46,7 +46,9 @@ pub async fn until_ended(
     logs: bool,
     out: &Out,
 ) -> anyhow::Result<()> {
-    let lines = StatusLines::new(keys);
+    let mut lines = StatusLines::new(keys);
+    // A reader takes the line with the result for the end of the log.
+    lines.held_back = (logs && keys.len() == 1).then(Cell::default);
     let over = Notify::new();
     let status = async {
         let results = results(client, keys, since, &lines, out).await;
@@ -55,23 +57,26 @@ pub async fn until_ended(
     };
     let logs = async {
         let several = keys.len() > 1;
-        let ended_logs = Cell::new(0);
+        let activity = Cell::new(0);
         let all = try_join_all(
-            keys.iter().filter(|_| logs).map(|key| show_logs(client, key, several, &ended_logs, &lines, out)),
+            keys.iter().filter(|_| logs).map(|key| show_logs(client, key, several, &activity, &lines, out)),
         );
         // The command ends with the workloads, even if a log does not end. But the last output may
         // arrive a little later.
         let overdue = async {
             over.notified().await;
             tokio::time::sleep(LOG_GRACE).await;
-            // The logs of many short tasks can take longer to print than the tasks took to run.
-            while ended_logs.take() > 0 {
+            // A long log, or those of many short tasks, can take longer to print than the work took.
+            while activity.take() > 0 {
                 tokio::time::sleep(LOG_GRACE).await;
             }
         };
         tokio::select! {
             shown = all => shown.map(|_| ()),
-            () = overdue => Ok(()),
+            () = overdue => lines.above(|| {
+                out.warn("the log may be incomplete, because its end has not arrived: `tidewater logs` reads it again");
+                Ok(())
+            }),
         }
     };
     let work = futures_util::future::try_join(status, logs);
@@ -85,6 +90,7 @@ pub async fn until_ended(
         }
     };
     lines.clear();
+    lines.held_back.and_then(Cell::into_inner).into_iter().for_each(|line| out.note(&line));
     let failed: Vec<String> = results.into_values().filter_map(Result::err).collect();
     match failed.is_empty() {
         true => Ok(()),
@@ -166,16 +172,21 @@ async fn show_logs(
     client: &Client,
     key: &WorkloadKey,
     prefixed: bool,
-    ended: &Cell<u32>,
+    activity: &Cell<u32>,
     lines: &StatusLines,
     out: &Out,
 ) -> anyhow::Result<()> {
     let mut filter = LogFilter::for_stdout();
     let mut named = named_lines(prefixed.then_some(&key.name));
-    let mut write = |bytes: &[u8]| lines.above(|| out.bytes(&named.pass(&filter.pass(bytes))));
+    let mut write = |bytes: &[u8]| {
+        activity.set(1);
+        lines.above(|| out.bytes(&named.pass(&filter.pass(bytes))))
+    };
     let options = LogOptions { from: FirstAttempt::First, worker: None, follow: true, window: Default::default() };
     let shown = match options.read(client, key, &mut write).await {
-        Ok(Sequel::Tasks) => TaskLogs { client, parent: key, options, out, write: write.into(), ended }.all().await,
+        Ok(Sequel::Tasks) => {
+            TaskLogs { client, parent: key, options, out, write: write.into(), ended: activity }.all().await
+        }
         other => other.map(drop),
     };
     lines.above(|| out.bytes(&named.end_line()))?;
@@ -193,6 +204,8 @@ struct StatusLines {
     all: MultiProgress,
     bars: BTreeMap<WorkloadKey, indicatif::ProgressBar>,
     reported: std::cell::RefCell<BTreeMap<WorkloadKey, String>>,
+    /// If set, the line with the result is stored here instead of printed.
+    held_back: Option<Cell<Option<String>>>,
 }
 
 impl StatusLines {
@@ -200,7 +213,7 @@ impl StatusLines {
         let all = MultiProgress::new();
         let bar = |key: &WorkloadKey| all.add(progress::spinner(format!("{}: accepted", key.name)));
         let bars = keys.iter().map(|key| (key.clone(), bar(key))).collect();
-        Self { all, bars, reported: Default::default() }
+        Self { all, bars, reported: Default::default(), held_back: None }
     }
 
     /// Updates the status line of a workload. Its end is also printed as a permanent line, and so
@@ -220,7 +233,9 @@ impl StatusLines {
             tasks_of(object).map(|tasks| 10 * u64::from(tasks.queued + tasks.running) / u64::from(tasks.total.max(1)));
         let stage = tenths.map_or_else(|| phase.to_owned(), |tenths| tenths.to_string());
         let is_new = self.reported.borrow_mut().insert(key.clone(), stage.clone()) != Some(stage);
-        if is_terminal(object) || (self.all.is_hidden() && is_new) {
+        if let Some(held_back) = self.held_back.as_ref().filter(|_| is_terminal(object)) {
+            held_back.set(Some(line));
+        } else if is_terminal(object) || (self.all.is_hidden() && is_new) {
             self.all.suspend(|| out.note(&line));
         }
     }

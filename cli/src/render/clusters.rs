@@ -25,7 +25,8 @@ pub fn list(clusters: &[ClusterObject], out: &Out) -> String {
     let policies = clusters.iter().filter_map(|cluster| cluster.status.policy_warning.as_deref());
     let remarks = cordons.map(|cordon| cordon.message.as_str()).chain(lost.iter().map(String::as_str));
     let gpus = clusters.iter().flat_map(|cluster| &cluster.status.gpu_warnings).map(String::as_str);
-    table.text(out) + &lines(remarks.chain(certificates).chain(policies).chain(gpus))
+    let disks = clusters.iter().filter_map(|cluster| cluster.status.disk_warning.as_deref());
+    table.text(out) + &lines(remarks.chain(disks).chain(certificates).chain(policies).chain(gpus))
 }
 
 /// Explains what to do if a lost cluster with live attempts never comes back.

@@ -7,9 +7,11 @@ use std::time::Duration;
 
 use agent::listen;
 use agent::node::NodeConfig;
+use agent::run::LogLimits;
 use agent::runtime::process::{JobUsers, default_cache_dir, default_runtime_dir};
 use anyhow::Context;
 use protocol::ids::{ClusterName, NodeName};
+use protocol::resources::Memory;
 use tokio_util::sync::CancellationToken;
 
 use super::probes::Probes;
@@ -29,8 +31,8 @@ pub struct Args {
     /// The fleet file [default: the fleet of `tidewater dev`]
     #[arg(long, value_name = "FILE")]
     pub fleet: Option<PathBuf>,
-    /// The directory for the journal and the attempts; with --kubernetes only for logs of ended
-    /// attempts, which are otherwise deleted with their pods
+    /// The directory for the journal and the attempts; with --kubernetes only for copies of
+    /// logs, which are otherwise deleted with their pods
     #[arg(long, value_name = "DIR", required_unless_present = "kubernetes")]
     pub data_dir: Option<PathBuf>,
     /// The directory with ca.pem, cert.pem and key.pem (see `tidewater identity`)
@@ -59,9 +61,21 @@ pub struct Args {
     /// agent is root]
     #[arg(long, value_enum, conflicts_with = "kubernetes")]
     pub job_users: Option<JobUsersArg>,
+    /// The most space for the logs of all attempts in --data-dir. They never get more than half of its disk
+    #[arg(long, value_name = "SIZE", env = "TIDEWATER_AGENT_MAX_LOGS", default_value = "5Gi", value_parser = log_limit)]
+    pub max_logs: Memory,
+    /// The most space for the logs of one attempt, up to a quarter of the total. Longer logs lose their middle
+    #[arg(long, value_name = "SIZE", default_value = "256Mi", value_parser = log_limit)]
+    pub max_log_of_attempt: Memory,
     /// On SIGTERM, end all attempts and wait until they are gone
     #[arg(long)]
     pub end_attempts: bool,
+}
+
+fn log_limit(text: &str) -> anyhow::Result<Memory> {
+    let size: Memory = text.parse()?;
+    anyhow::ensure!((1..1 << 40).contains(&size.0), "write a size of at least 1Mi, such as 512Mi");
+    Ok(size)
 }
 
 /// The values of `--job-users`.
@@ -140,6 +154,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         cache_dir,
         runtime_dir,
         job_users,
+        log_limits: LogLimits { total: args.max_logs.0 << 20, of_attempt: args.max_log_of_attempt.0 << 20 },
         guard: crate::dev::federation::guard()?,
         node,
         listen_nodes,

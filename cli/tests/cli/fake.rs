@@ -6,6 +6,9 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use protocol::api::LOG_FRAMES;
 /// A pause that outlasts any test, in ms.
 pub const FOREVER: u64 = 24 * 3_600_000;
 
@@ -39,6 +42,9 @@ pub enum Answer {
     Whole(u16, Vec<String>, String),
     /// A stream of chunks, each after a pause in ms.
     Stream(Vec<(u64, String)>, End),
+    /// A log with cursors. Each frame has these bytes and a cursor that counts all bytes from `.0` on. The last frame
+    /// has the fields of `.2`.
+    Frames(usize, Vec<&'static str>, serde_json::Value),
     /// An upgrade with these headers. After an empty line from the client, it sends this text and
     /// closes the connection.
     Upgrade(Vec<String>, String),
@@ -139,6 +145,14 @@ fn answer(mut stream: TcpStream, answer: Answer) -> std::io::Result<()> {
             let headers: String = headers.iter().map(|h| format!("{h}\r\n")).collect();
             let length = body.len();
             write!(stream, "HTTP/1.1 {code} x\r\nconnection: close\r\ncontent-length: {length}\r\n{headers}\r\n{body}")
+        }
+        Answer::Frames(mut cursor, pieces, last) => {
+            write!(stream, "HTTP/1.1 200 x\r\nconnection: close\r\ncontent-type: {LOG_FRAMES}\r\n\r\n")?;
+            for piece in pieces {
+                cursor += piece.len();
+                writeln!(stream, r#"{{"data": "{}", "cursor": "{cursor}"}}"#, BASE64_STANDARD.encode(piece))?;
+            }
+            writeln!(stream, "{last}")
         }
         Answer::Stream(pieces, end) => {
             write!(stream, "HTTP/1.1 200 x\r\nconnection: close\r\ntransfer-encoding: chunked\r\n\r\n")?;

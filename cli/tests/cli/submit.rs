@@ -180,11 +180,11 @@ fn story(last: &'static str) -> Fake {
     };
     Fake::start(move |request| match (request.method.as_str(), request.path.split('?').next().unwrap()) {
         ("POST", _) => accept(request),
-        (_, "/logs/default/w") if request.path.contains("attempt=1") => {
-            Answer::Stream(vec![(0, "one\n".into())], End::Well)
-        }
-        (_, "/logs/default/w") if request.nth == 0 => Answer::Stream(vec![(0, "two\nth".into())], End::Broken),
-        (_, "/logs/default/w") => Answer::Stream(vec![(0, "two\n".into()), (10, "three\n".into())], End::Well),
+        (_, "/logs/default/w") => match (request.asked("fromAttempt"), request.asked("cursor")) {
+            (Some("1"), Some("")) => Answer::Frames(0, vec!["one\n", "two\nth"], json!({})),
+            (Some("1"), Some("10")) => Answer::Frames(10, vec!["ree\n"], json!({"end": true})),
+            _ => refuse(400, "BadRequest", "this is not the last cursor"),
+        },
         (_, WORKLOADS) if request.path.contains("watch") => Answer::Stream(states(1), End::Well),
         (_, WORKLOADS) => ok(list(5, &[workload_with("w", "Queued", 0)])),
         // The command requests it before the first attempt and after each one.
@@ -272,40 +272,39 @@ fn interrupt_reports_that_workload_continues() {
 }
 
 #[test]
-fn follow_resumes_prematurely_ended_log() {
-    let mut going_on = workload_with("w", "Running", 1);
-    going_on["status"]["attempts"][0]["endedAt"] = Value::Null;
-    let fake = Fake::start(move |request| match request.path.split('?').next().unwrap() {
-        "/logs/default/w" if request.nth == 0 => Answer::Stream(vec![(0, "one\n".into())], End::Well),
-        "/logs/default/w" => Answer::Stream(vec![(0, "one\ntwo\n".into())], End::Well),
-        // The command requests it at the start, after each of the two streams, and for the next
-        // attempt.
-        _ if request.nth < 2 => ok(going_on.clone()),
-        _ => ok(workload_with("w", "Succeeded", 1)),
+fn follow_outwaits_an_agent_that_is_away() {
+    let fake = Fake::start(|request| match (request.path.starts_with("/logs/"), request.nth) {
+        (true, 0) => Answer::Frames(0, vec!["one\n"], json!({"error": "this coordinator is shutting down"})),
+        (true, 1..=4) => Answer::Frames(4, vec![], json!({"waiting": "its cluster is not connected"})),
+        (true, _) => Answer::Frames(4, vec!["two\n"], json!({"end": true})),
+        (false, _) => ok(workload_with("w", "Running", 1)),
     });
     let ran = run(&fake.url, &["logs", "w", "-f", "--attempt", "1"]);
     assert_eq!((ran.code, ran.stdout.as_str()), (0, "one\ntwo\n"), "{ran:?}");
 }
 
 #[test]
-fn followed_tail_of_a_gang_repeats_nothing() {
-    const AT: &str = "2026-01-01T00:00:09.000000000Z";
-    let mut going_on = workload_with("w", "Running", 1);
-    going_on["status"]["attempts"][0]["endedAt"] = Value::Null;
-    let fake = Fake::start(move |request| {
-        let time = request.asked("timestamps").map_or(String::new(), |_| format!("{AT} "));
-        let log = |lines: &[&str]| lines.iter().map(|line| format!("{time}workers-{line}\n")).collect::<String>();
-        match (request.path.starts_with("/logs/"), request.asked("tailLines")) {
-            (true, Some(_)) => Answer::Stream(vec![(0, log(&["1 | 2", "0 | 2", "1 | 3"]))], End::Well),
-            (true, None) => {
-                Answer::Stream(vec![(0, log(&["0 | 1", "0 | 2", "0 | 3", "1 | 1", "1 | 2", "1 | 3"]))], End::Well)
-            }
-            _ if request.nth < 2 => ok(going_on.clone()),
-            _ => ok(workload_with("w", "Succeeded", 1)),
-        }
+fn log_that_keeps_breaking_off_is_an_error() {
+    let fake = Fake::start(|request| match (request.path.starts_with("/logs/"), request.nth) {
+        (true, 0) => Answer::Frames(0, vec!["one\n"], json!({})),
+        // A replica of 0.3.0 would send the whole log again.
+        (true, 1) => Answer::Stream(vec![(0, "one\n".into())], End::Well),
+        (true, _) => Answer::Frames(4, vec![], json!({"error": "its node does not respond"})),
+        (false, _) => ok(workload_with("w", "Running", 1)),
     });
-    let ran = run(&fake.url, &["logs", "w", "-f", "--attempt", "1", "--tail", "1"]);
-    assert_eq!(ran.stdout, "workers-1 | 2\nworkers-0 | 2\nworkers-1 | 3\nworkers-0 | 3\n", "{ran:?}");
+    let ran = run(&fake.url, &["logs", "w"]);
+    assert_eq!((ran.code, ran.stdout.as_str()), (4, "one\n"), "{ran:?}");
+    assert_eq!(ran.stderr, "error: the log is incomplete: its node does not respond\n");
+}
+
+#[test]
+fn log_of_an_old_coordinator_is_incomplete_while_its_job_runs() {
+    let fake = Fake::start(|request| match request.path.starts_with("/logs/") {
+        true => Answer::Stream(vec![(0, "one\n".into())], End::Well),
+        false => ok(workload_with("w", "Running", 1)),
+    });
+    let ran = run(&fake.url, &["logs", "w", "-f"]);
+    assert!(ran.code == 4 && ran.stdout == "one\n" && ran.stderr.contains("older than 0.4.0"), "{ran:?}");
 }
 
 #[test]
@@ -355,46 +354,4 @@ fn follow_prefixes_lines_with_workload_name() {
     let mut lines: Vec<&str> = ran.stdout.lines().skip(2).collect();
     lines.sort_unstable();
     assert_eq!(lines, ["[job-2] job-2 says hi", "[job] job says hi"]);
-}
-
-#[test]
-fn follow_waits_for_attempt_to_run() {
-    let mut bound = workload_with("w", "Bound", 1);
-    bound["status"]["attempts"][0]["runningAt"] = Value::Null;
-    bound["status"]["attempts"][0]["endedAt"] = Value::Null;
-    let listed = bound.clone();
-    let fake = Fake::start(move |request| match request.path.split('?').next().unwrap() {
-        "/logs/default/w" => Answer::Stream(vec![(0, "one\n".into())], End::Well),
-        WORKLOADS if request.path.contains("watch") => {
-            Answer::Stream(vec![(100, event("MODIFIED", &workload_with("w", "Succeeded", 1)))], End::Well)
-        }
-        WORKLOADS => ok(list(5, std::slice::from_ref(&listed))),
-        _ if request.nth == 0 => ok(bound.clone()),
-        _ => ok(workload_with("w", "Succeeded", 1)),
-    });
-    let ran = run(&fake.url, &["logs", "w", "-f"]);
-    assert_eq!((ran.code, ran.stdout.as_str()), (0, "one\n"), "{ran:?}");
-    let paths: Vec<String> = fake.requests().into_iter().map(|r| r.path).collect();
-    let at = |part: &str| paths.iter().position(|p| p.contains(part)).unwrap();
-    assert!(at("watch") < at("/logs/"), "{paths:?}");
-}
-
-#[test]
-fn followed_job_with_one_pod_at_a_time_repeats_nothing() {
-    let job = |phase| {
-        let mut job = workload_with("w", phase, 1);
-        job["spec"]["batch"]["groups"][0]["count"] = json!(1);
-        job["status"]["completions"] = json!({"total": 2, "succeeded": 1, "indexed": true});
-        job
-    };
-    let mut going_on = job("Running");
-    going_on["status"]["attempts"][0]["endedAt"] = Value::Null;
-    let fake = Fake::start(move |request| match (request.path.starts_with("/logs/"), request.nth) {
-        (true, 0) => Answer::Stream(vec![(0, "w-0 | a\nw-1 | b\n".into())], End::Well),
-        (true, _) => Answer::Stream(vec![(0, "w-1 | b\nw-1 | c\nw-0 | a\n".into())], End::Well),
-        (false, ..2) => ok(going_on.clone()),
-        (false, _) => ok(job("Succeeded")),
-    });
-    let ran = run(&fake.url, &["logs", "w", "-f", "--attempt", "1"]);
-    assert_eq!(ran.stdout, "w-0 | a\nw-1 | b\nw-1 | c\n", "{ran:?}");
 }

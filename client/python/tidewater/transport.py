@@ -6,7 +6,7 @@ import time
 import urllib.error
 import urllib.request
 import warnings
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from http.client import HTTPException, HTTPResponse
 from typing import Any, TypeVar
 from urllib.parse import quote, urlencode, urlsplit
@@ -64,14 +64,13 @@ class Transport:
 
         return self._send(method, path, query, body, timeout, read)
 
-    def stream(self, path: str, query: Query, silence: float) -> Iterator[bytes]:
-        """Returns a response as it arrives. It raises ConnectionError if that breaks off, or is silent for too long."""
-        with self._send("GET", path, query, None, silence, lambda response: response) as response:
-            try:
-                while chunk := response.read1():
-                    yield chunk
-            except (OSError, HTTPException) as error:
-                raise ConnectionError(f"the response broke off: {error}") from error
+    def open(self, path: str, query: Query, silence: float) -> HTTPResponse:
+        """Returns a response as soon as it begins. Reading it fails if it is silent for too long."""
+        return self._send("GET", path, query, None, silence, lambda response: response)
+
+    def skip_server(self) -> None:
+        """Lets the next request begin with another server."""
+        self._current = (self._current + 1) % len(self._context.servers)
 
     def _send(
         self, method: str, path: str, query: Query | None, body: Any, timeout: float, read: Callable[[HTTPResponse], T]

@@ -1,22 +1,18 @@
 """A workload that was submitted."""
 
-import codecs
-import io
-import re
+import contextlib
 import time
-from collections import Counter
 from collections.abc import Iterator
 from typing import Any, cast
 
-from . import types
+from . import logs, types
 from .display import WORKLOAD_COLUMNS, Explanation, Row, html_table, printable
 from .errors import NotFound, Unreachable, WorkloadFailed
 from .transport import ROOT, Query, Transport, segment
 
 ENDED = ("Succeeded", "Failed", "Cancelled")
-# After this time without output, a followed log is opened again, in case its coordinator is gone. In seconds.
-SILENCE = 300.0
-MEMBER = re.compile(r"(?:\S+ \| )?")
+# How long after the end of its log a workload may take to end, in seconds.
+END_PATIENCE = 10.0
 PAGE = 500
 
 
@@ -35,12 +31,6 @@ def pauses() -> Iterator[float]:
     while True:
         yield pause
         pause = min(1.5 * pause, 2.0)
-
-
-def member_of(line: str) -> str:
-    """Returns the prefix of a line in the log of several members, or an empty text."""
-    prefix = MEMBER.match(line)
-    return prefix[0] if prefix else ""
 
 
 class Workload:
@@ -121,85 +111,25 @@ class Workload:
         """
         if {"array", "schedule"} & set(self.manifest["spec"]):
             raise ValueError(f"{self.name} has no log of its own: read that of `task(index)`, or of a run")
-        query = {"worker": worker, "tailLines": tail}
+        query: Query = {"worker": worker, "tailLines": tail}
         if follow:
-            yield from self._follow(query)
+            # A workload that was just submitted is followed from its start, however quickly it is retried.
+            first = max((attempt["id"]["number"] for attempt in self.status.get("attempts", [])), default=1)
+            query = {**query, "follow": "true", "fromAttempt": first}
+        yield from logs.lines(self._log(query))
+
+    def _log(self, query: Query) -> Iterator[bytes]:
+        path = f"/logs/{segment(self.namespace)}/{segment(self.name)}"
+        is_complete = yield from logs.read(self._transport, path, query)
+        if "follow" not in query:
             return
-        try:
-            yield from self._lines(query)
-        except ConnectionError as error:
-            raise Unreachable(str(error)) from error
-
-    def _lines(self, query: Query) -> Iterator[str]:
-        decoder = io.IncrementalNewlineDecoder(codecs.getincrementaldecoder("utf-8")("replace"), translate=True)
-        parts: list[str] = []
-        for chunk in self._transport.stream(f"/logs/{segment(self.namespace)}/{segment(self.name)}", query, SILENCE):
-            *ends, rest = decoder.decode(chunk).split("\n")
-            for end in ends:
-                yield "".join([*parts, end])
-                parts.clear()
-            parts.append(rest)
-        if last := "".join(parts) + decoder.decode(b"", final=True):
-            yield last.removesuffix("\n")
-
-    def _attempts(self) -> dict[int, types.WorkloadStatusAttempt]:
-        return {attempt["id"]["number"]: attempt for attempt in self.status.get("attempts", [])}
-
-    def _follow(self, query: Query) -> Iterator[str]:
-        # A workload that was just submitted is followed from its start, however quickly it is retried.
-        first = max(self._attempts(), default=1)
-        self.refresh()
-        waits = pauses()
-        while True:
-            begun = [n for n, one in self._attempts().items() if n >= first and {"runningAt", "endedAt"} & set(one)]
-            if begun:
-                yield from self._follow_attempt(begun[0], query)
-                first = begun[0] + 1
-                waits = pauses()
-            elif self.phase in ENDED:
-                return
-            else:
-                time.sleep(next(waits))
-                self.refresh()
-            # All lines of an attempt that begins later are new.
-            query = {**query, "tailLines": None}
-
-    def _follow_attempt(self, number: int, query: Query) -> Iterator[str]:
-        """Reads the log from its start after each lost connection, and skips the lines that were yielded before.
-
-        They are counted for each member, because the members of a log may come in another order each time.
-        """
-        whole = {**query, "attempt": number, "tailLines": None}
-        seen = None if query["tailLines"] is not None else Counter[str]()
-        first_lines: dict[str, str] = {}
-        for pause in pauses():
-            read = Counter[str]()
-            is_complete = True
-            try:
-                if seen is None:
-                    tail = Counter(map(member_of, self._lines({**query, "attempt": number})))
-                    seen = Counter(map(member_of, self._lines(whole))) - tail
-                for line in self._lines({**whole, "follow": "true"}):
-                    member = member_of(line)
-                    read[member] += 1
-                    if read[member] == 1 and first_lines.setdefault(member, line) != line:
-                        # It is another log now, so skipping would lose lines.
-                        first_lines[member] = line
-                        seen[member] = 0
-                    if read[member] > seen[member]:
-                        seen[member] = read[member]
-                        yield line
-            except ConnectionError:
-                is_complete = False
-            except Unreachable:
-                # An attempt that could not start has no log, and that of a lost cluster is out of reach.
-                attempt = self.refresh()._attempts().get(number)
-                if attempt and "runningAt" in attempt and self.phase in ENDED:
-                    raise
-            attempt = self.refresh()._attempts().get(number)
-            if is_complete and (attempt is None or "endedAt" in attempt):
-                return
-            time.sleep(pause)
+        # The end of an attempt is reported a moment after that of its log.
+        deadline = time.monotonic() + END_PATIENCE
+        with contextlib.suppress(NotFound):
+            while self.refresh().phase not in ENDED and not is_complete:
+                if time.monotonic() > deadline:
+                    raise Unreachable(f"the log is incomplete: {logs.TOO_OLD}")
+                time.sleep(END_PATIENCE / 50)
 
     def _row(self) -> Row:
         status = self.status

@@ -18,6 +18,7 @@ mod past;
 mod ray;
 pub mod ring;
 pub mod routes;
+mod shares;
 pub mod sign_in;
 pub mod workloads;
 
@@ -146,8 +147,7 @@ struct Inner {
     reasons: Arc<Reasons>,
     pool_summaries: Arc<config::PoolSummaries>,
     pages: crate::pages::PageCache,
-    tunnel_permits: workloads::tunnel::TunnelPermits,
-    tail_permits: Arc<tokio::sync::Semaphore>,
+    shares: Arc<shares::Shares>,
 }
 
 impl Api {
@@ -155,7 +155,6 @@ impl Api {
         let reasons = Arc::<Reasons>::default();
         let ring = Ring::follow(handle.clone(), &settings, reasons.clone());
         let inner = Inner {
-            tail_permits: Arc::new(tokio::sync::Semaphore::new(settings.max_ray_tails)),
             handle,
             settings,
             routes: routes::table(),
@@ -165,7 +164,7 @@ impl Api {
             reasons,
             pool_summaries: Arc::default(),
             pages: crate::pages::PageCache::default(),
-            tunnel_permits: workloads::tunnel::TunnelPermits::default(),
+            shares: Arc::default(),
         };
         let api = Self(Arc::new(inner), None, Client::Other);
         if let Some(gate) = &api.settings().gate {
@@ -218,14 +217,13 @@ impl Api {
         &self.0.pages
     }
 
-    /// Returns the permits for tunnels into workloads.
-    pub(crate) fn tunnel_permits(&self) -> &workloads::tunnel::TunnelPermits {
-        &self.0.tunnel_permits
+    fn shares(&self) -> &Arc<shares::Shares> {
+        &self.0.shares
     }
 
-    /// Returns the permits for following the logs of Ray's jobs.
-    pub(crate) fn tail_permits(&self) -> &Arc<tokio::sync::Semaphore> {
-        &self.0.tail_permits
+    /// Returns the API as the handlers of this session's request get it.
+    fn of_session(&self, session: Arc<Session>) -> Self {
+        Self(self.0.clone(), Some(session), self.2)
     }
 
     /// Reads the state within the time limit. `look` must be short, because it runs on the core's thread.

@@ -11,7 +11,7 @@ use protocol::api::{
     MomentStatus, NodeStatus, ServingStatus, SizeStatus, TaskOf, WorkloadObject, WorkloadStatus,
 };
 use protocol::capacity::DeviceState;
-use protocol::control::{AttemptState, ClusterInfo, GroupPlacement};
+use protocol::control::{AttemptState, ClusterInfo, DiskState, GroupPlacement};
 use protocol::identity::Identity;
 use protocol::ids::{ClusterName, NodeName, Region, Uid, WorkloadKey, WorkloadName};
 use protocol::placement::members;
@@ -287,6 +287,7 @@ pub fn cluster(view: &View<'_>, cluster: &Cluster, tenant: Option<&Session>) -> 
             single_tenant: !cluster.info.separates_jobs && cluster.info.manifests.is_empty(),
             certificate_warning: certificate_warning(view, name),
             policy_warning: policy_warning(view, name),
+            disk_warning: disk_warning(view, name),
             gpu_warnings: view
                 .capacity
                 .clusters
@@ -316,6 +317,23 @@ fn certificate_warning(view: &View<'_>, cluster: &ClusterName) -> Option<String>
             expires.date()
         )
     })
+}
+
+/// Returns how full the disk of a cluster's agent is, while that is connected.
+pub(crate) fn disk_state(view: &View<'_>, cluster: &ClusterName) -> DiskState {
+    let setup = view.status.agent_setups.get(cluster).filter(|_| view.agents.contains_key(cluster));
+    setup.map(|setup| setup.disk).unwrap_or_default()
+}
+
+fn disk_warning(view: &View<'_>, cluster: &ClusterName) -> Option<String> {
+    let effect = match disk_state(view, cluster) {
+        DiskState::HasRoom => return None,
+        DiskState::Low => "nearly full, so long logs lose their middle",
+        DiskState::Full => "full, so logs have gaps, and no job starts that would run as a process there",
+    };
+    Some(format!(
+        "the disk of cluster {cluster}'s agent is {effect}: free space in its --data-dir, or enlarge the disk"
+    ))
 }
 
 fn policy_warning(view: &View<'_>, cluster: &ClusterName) -> Option<String> {

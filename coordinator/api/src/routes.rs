@@ -57,6 +57,11 @@ impl Route {
         ray::has_path(&self.path).then_some(ray::DEFAULT_NAMESPACE)
     }
 
+    /// Returns true if it ends or pauses workloads.
+    pub(crate) fn stops_work(&self) -> bool {
+        ["cancel", "hold", "delete", "deletecollection", "drain"].contains(&self.verb)
+    }
+
     /// Returns true if it leads into a running job. Such a request may change anything, even if it is a GET.
     pub fn enters_a_job(&self) -> bool {
         protocol::tunnel::Subresource::ALL.iter().any(|subresource| subresource.name() == self.verb)

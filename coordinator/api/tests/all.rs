@@ -19,6 +19,7 @@ mod api_issuer;
 mod api_job_status;
 mod api_kinds;
 mod api_kubernetes;
+mod api_logs;
 mod api_manifests;
 mod api_metrics;
 mod api_origin;

@@ -222,10 +222,10 @@ impl Core {
                 self.reads.insert(id, job);
                 self.replica.handle(now, Input::Read(id))
             }
-            Request::Logs { question, chunks } => {
+            Request::Logs { question, hints, chunks } => {
                 let link = self.link_of(&question.cluster);
                 let crate::handle::LogQuery { attempt, follow, worker, timestamps, container, events, .. } = question;
-                let request = LogRequest { attempt, follow, worker, timestamps, container, events };
+                let request = LogRequest { attempt, follow, worker, timestamps, container, events, hints: Some(hints) };
                 self.spawner.spawn(async move {
                     match link {
                         Some(link) => read_log(link, request, chunks).await,

@@ -2,13 +2,15 @@
 //! is read. See `pages.rs` for streams of web pages, and `tokens.rs` for those that agents open.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use bytes::Bytes;
 use protocol::control::{AgentMessage, CoordinatorMessage, LogRequest, NO_LOG, NO_WORKER_LOG, Opening};
 use protocol::ids::ClusterName;
 use protocol::quic::{Holder, read_known_frame, write_frame, write_queued};
 use quinn::{Connection, ReadError, RecvStream, SendStream, VarInt};
 use tokio::io::BufReader;
-use tokio::sync::mpsc;
+use tokio::sync::mpsc::{self, OwnedPermit};
 
 use super::{Certificates, Inbox, TransportEvent, tokens};
 use crate::handle::LogFailure;
@@ -20,6 +22,9 @@ use crate::sessions::SessionId;
 /// next session gets everything that is outstanding. A join causes up to two messages for each
 /// attempt of the cluster at once, and a join may have about 80,000 attempts.
 const QUEUE: usize = 200_000;
+/// How long a request waits for a free stream. Only agents before 0.4.0 allow fewer than the API opens.
+const STREAM_TIMEOUT: Duration = Duration::from_secs(2);
+const PACKETS_PER_CHUNK: usize = 64;
 /// The close code for a session that ends with a reason in text.
 const ENDED: VarInt = VarInt::from_u32(2);
 
@@ -40,7 +45,10 @@ impl AgentLink {
 
     /// Opens a stream with this purpose.
     pub(super) async fn open(&self, opening: &Opening) -> Result<(SendStream, RecvStream), String> {
-        let (mut send, receive) = self.connection.open_bi().await.map_err(|e| e.to_string())?;
+        let opened = tokio::time::timeout(STREAM_TIMEOUT, self.connection.open_bi()).await;
+        let opened =
+            opened.map_err(|_| "all streams to its agent are in use: close some logs, or upgrade that agent")?;
+        let (mut send, receive) = opened.map_err(|e| e.to_string())?;
         send.set_priority(protocol::quic::BULK_PRIORITY).map_err(|e| e.to_string())?;
         write_frame(&mut send, opening).await.map_err(|e| e.to_string())?;
         Ok((send, receive))
@@ -119,21 +127,39 @@ fn log_error(error: ReadError) -> LogFailure {
     }
 }
 
+/// Sends an error unless the log has ended, even if its task is cancelled. The end of a channel alone means a whole log.
+struct Unfinished(Option<OwnedPermit<Result<Vec<u8>, LogFailure>>>);
+
+impl Drop for Unfinished {
+    fn drop(&mut self) {
+        self.0.take().into_iter().for_each(|permit| drop(permit.send(Err(LogFailure::shutting_down()))));
+    }
+}
+
 /// Reads the log of an attempt from its agent into `chunks`, until the log ends or the receiver is
 /// dropped.
 pub async fn read_log(link: AgentLink, request: LogRequest, chunks: mpsc::Sender<Result<Vec<u8>, LogFailure>>) {
+    let mut unfinished =
+        Unfinished((chunks.max_capacity() > 1).then(|| chunks.clone().try_reserve_owned().ok()).flatten());
     let read = async {
         let (mut send, mut receive) = link.open(&Opening::Log(request)).await.map_err(LogFailure::Interrupted)?;
         send.finish().map_err(|error| LogFailure::Interrupted(error.to_string()))?;
-        const CHUNK: usize = 64 * 1024;
-        while let Some(chunk) = receive.read_chunk(CHUNK, true).await.map_err(log_error)? {
-            if chunks.send(Ok(chunk.bytes.to_vec())).await.is_err() {
+        // This gathers what has arrived, where a chunk of the stream would be a single packet.
+        let mut packets = [const { Bytes::new() }; PACKETS_PER_CHUNK];
+        while let Some(count) = receive.read_chunks(&mut packets).await.map_err(log_error)? {
+            if chunks.send(Ok(packets[..count].concat())).await.is_err() {
                 break;
             }
         }
         Ok(())
     };
-    if let Err(error) = read.await {
+    // A quiet log would otherwise keep its stream after its reader has left.
+    let read = tokio::select! {
+        read = read => read,
+        () = chunks.closed() => Ok(()),
+    };
+    if let Err(error) = read {
         let _ = chunks.send(Err(error)).await;
     }
+    unfinished.0 = None;
 }

@@ -126,6 +126,17 @@ groups:
           description: Nothing is placed in {{ $labels.member_cluster }}, because its capacity data is too old.
           runbook: docs/tasks/troubleshooting.md#tidewaterclusterstale
 
+      - alert: TidewaterAgentDiskFull
+        expr: |
+          max by (cluster, namespace, member_cluster) (last_over_time(tidewater_cluster_agent_disk_full[2m])) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: An agent's disk is full or nearly full.
+          description: Logs in {{ $labels.member_cluster }} lose lines, and jobs that run as processes may not start.
+          runbook: docs/tasks/troubleshooting.md#tidewateragentdiskfull
+
       - alert: TidewaterNodesUnhealthy
         expr: |
           max by (cluster, namespace, member_cluster) (last_over_time(tidewater_cluster_nodes{state="unhealthy"}[2m])) > 0

@@ -76,3 +76,9 @@ gpus = {{ int . }}
 {{- dict "cluster" .Values.agent.cluster "ca.pem" .Values.node.ca | toYaml }}
 {{- end }}
 {{- end }}
+
+{{- /* Half of a size, in Mi. The kubelet evicts an agent that fills its volume, which also holds cached code. */}}
+{{- define "tidewater.agent.maxLogs" }}
+{{- $mebibytes := dict "M" 0.95 "Mi" 1 "G" 953 "Gi" 1024 "T" 953674 "Ti" 1048576 }}
+{{- max 1 (mulf (regexFind "^[0-9.]+" .) (get $mebibytes (regexFind "[A-Za-z]+$" .)) 0.5 | floor) }}Mi
+{{- end }}

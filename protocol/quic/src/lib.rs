@@ -31,8 +31,8 @@ pub use protocol_relay::relay;
 pub use restart::endpoint_config;
 pub use stream::BytesBothWays;
 pub use tls::{
-    AGENT_ALPN, BULK_PRIORITY, CODE_ALPN, COORDINATOR_ALPNS, NODE_ALPN, PACKED_AGENT_ALPN, PEER_ALPN, TlsError,
-    Visitors, agent_config, anonymous_client_config, client_config, client_config_without_certificate,
+    AGENT_ALPN, AGENT_STREAMS, BULK_PRIORITY, CODE_ALPN, COORDINATOR_ALPNS, NODE_ALPN, PACKED_AGENT_ALPN, PEER_ALPN,
+    TlsError, Visitors, agent_config, anonymous_client_config, client_config, client_config_without_certificate,
     node_server_config, read_ca, server_config, transport, welcome,
 };
 pub use trust::{FEDERATION_PREFIX, federation_of, is_issued_by, read_cas, read_certificates};

@@ -38,10 +38,13 @@ const KEEP_ALIVE: Duration = Duration::from_secs(3);
 const STREAM_WINDOW: u32 = 1024 * 1024;
 /// The largest number of streams of each kind that an end may have open.
 const STREAMS: u32 = 128;
+/// The same for the streams that a coordinator opens to an agent. Its API limits logs and tunnels to fewer, so that the
+/// collector of logs always finds a free one.
+pub const AGENT_STREAMS: u32 = 2_600;
 /// The limit on a connection's unread bytes, and on its unacknowledged ones. Readers of logs and
 /// tunnels may stop reading, and their writers may be faster than the network. Even if all of them
 /// are, the control stream, and with it the leases, still has space.
-const CONNECTION_WINDOW: u32 = (STREAMS + 4) * STREAM_WINDOW;
+const CONNECTION_WINDOW: u32 = (AGENT_STREAMS + 4) * STREAM_WINDOW;
 /// The priority of streams with users' data, which yield to the control stream.
 pub const BULK_PRIORITY: i32 = -1;
 /// The limits for all that a node sends, after and before its identity is known. The second is
@@ -202,6 +205,10 @@ fn client_of(
 fn client(mut tls: rustls::ClientConfig, alpns: &[&[u8]]) -> Result<ClientConfig, TlsError> {
     tls.alpn_protocols = alpns.iter().map(|alpn| alpn.to_vec()).collect();
     let mut config = ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls).map_err(setup)?));
-    config.transport_config(Arc::new(transport()));
+    let mut transport = transport();
+    if alpns.contains(&AGENT_ALPN) || alpns.contains(&PACKED_AGENT_ALPN) {
+        transport.max_concurrent_bidi_streams(VarInt::from_u32(AGENT_STREAMS));
+    }
+    config.transport_config(Arc::new(transport));
     Ok(config)
 }

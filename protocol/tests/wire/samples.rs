@@ -338,12 +338,13 @@ pub fn openings() -> Vec<(&'static str, Opening)> {
             timestamps: false,
             container: None,
             events: false,
+            hints: None,
         })
     };
     vec![
         ("log that is followed", log(true, None)),
         ("log of a worker", log(false, Some(3))),
-        ("page", Opening::Page(PageRequest { attempt: attempt(), target: None })),
+        ("page", Opening::Page(PageRequest { attempt: attempt(), target: None, is_of_admin: false })),
     ]
 }
 

@@ -19,6 +19,7 @@ use crate::ids::{
     WorkloadKey,
 };
 use crate::kubernetes::FactsFrame;
+use crate::log_position::LogHints;
 use crate::object_report::ObjectReport;
 use crate::progress::JobProgress;
 use crate::readings::NodeReadings;
@@ -442,6 +443,30 @@ pub struct AgentSetup {
     #[n(2, default)]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failed_orders: Vec<FailedOrder>,
+    /// How full the disk of its data directory is.
+    #[n(3, default)]
+    #[serde(default, skip_serializing_if = "DiskState::has_room")]
+    pub disk: DiskState,
+}
+
+/// How full an agent's disk is.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, Record)]
+#[serde(rename_all = "camelCase")]
+pub enum DiskState {
+    /// It has enough free space.
+    #[default]
+    HasRoom,
+    /// Only its reserve is free, so long logs have stopped growing.
+    Low,
+    /// Even the reserve is used up.
+    Full,
+}
+
+impl DiskState {
+    /// Returns true if the disk has enough free space.
+    pub fn has_room(&self) -> bool {
+        *self == Self::HasRoom
+    }
 }
 
 /// A message from a coordinator replica to an agent.
@@ -549,6 +574,10 @@ pub struct LogRequest {
     #[n(5, default, critical)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub events: bool,
+    /// What may be left out. Agents before 0.4.0 ignore it.
+    #[n(6, default)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hints: Option<LogHints>,
 }
 
 /// A request for a tunnel into an attempt: by default, one connection to the page that it serves,
@@ -564,6 +593,10 @@ pub struct PageRequest {
     #[n(1, default, critical)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<crate::tunnel::Target>,
+    /// True for an admin, who gets in even if the attempt's own user has opened all its connections.
+    #[n(2, default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_of_admin: bool,
 }
 
 /// The response to a [`PageRequest`].

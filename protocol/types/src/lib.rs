@@ -23,6 +23,7 @@ pub mod kubernetes;
 pub mod lifecycle;
 pub mod log_excerpt;
 pub mod log_lines;
+pub mod log_position;
 pub mod nesting;
 pub mod node;
 pub mod object_report;

@@ -19,6 +19,21 @@ pub fn is_merged(spec: &WorkloadSpec, worker: Option<u32>, has_several_members: 
     has_several_members && worker.is_none() && !has_worker_logs(spec)
 }
 
+/// Begins the note on the gap of an [`Excerpt`].
+const LINES_NOTE: &str = "[lines of this log that are not kept: ";
+/// Begins the note on a gap in an agent's copy.
+const BYTES_NOTE: &str = "[bytes of this log that are not kept: ";
+
+/// Returns the line that stands for bytes which an agent has not kept.
+pub fn note_on_missing(bytes: u64) -> String {
+    format!("{BYTES_NOTE}{bytes}]\n")
+}
+
+/// Returns true if a line is the note on the gap of an [`Excerpt`], or could become that note.
+pub fn is_gap_note(line: &[u8]) -> bool {
+    line.len() < 2 * LINES_NOTE.len() && line.iter().zip(LINES_NOTE.as_bytes()).all(|(read, own)| read == own)
+}
+
 /// Shortens a log that arrives in parts. Only its end is held in memory.
 #[derive(Debug)]
 pub struct Excerpt {
@@ -30,12 +45,24 @@ pub struct Excerpt {
     tail: VecDeque<u8>,
     /// The line ends in the gap, if there is one.
     omitted_lines: Option<usize>,
+    /// The last bytes of the gap, in which a note may begin.
+    last_omitted: Vec<u8>,
+    /// True if the gap has swallowed the note on another one, whose lines are not counted.
+    has_omitted_gap: bool,
 }
 
 impl Excerpt {
     /// Keeps this many bytes of the beginning and of the end.
     pub fn new(max_head: usize, max_tail: usize) -> Self {
-        Self { head_room: max_head, is_mid_line: false, max_tail, tail: VecDeque::new(), omitted_lines: None }
+        Self {
+            head_room: max_head,
+            is_mid_line: false,
+            max_tail,
+            tail: VecDeque::new(),
+            omitted_lines: None,
+            last_omitted: vec![],
+            has_omitted_gap: false,
+        }
     }
 
     /// Takes the next part of the log. Returns those of its bytes that belong to the beginning.
@@ -46,20 +73,33 @@ impl Excerpt {
         self.tail.extend(rest);
         let excess = self.tail.len().saturating_sub(self.max_tail);
         if excess > 0 {
-            *self.omitted_lines.get_or_insert(0) += self.tail.drain(..excess).filter(|byte| *byte == b'\n').count();
+            self.omit(excess);
         }
         head
     }
 
+    fn omit(&mut self, bytes: usize) {
+        let mut omitted = std::mem::take(&mut self.last_omitted);
+        let known = omitted.len();
+        omitted.extend(self.tail.drain(..bytes));
+        *self.omitted_lines.get_or_insert(0) += memchr::memchr_iter(b'\n', &omitted[known..]).count();
+        self.has_omitted_gap |= memchr::memmem::find(&omitted, BYTES_NOTE.as_bytes()).is_some();
+        self.last_omitted = omitted.split_off(omitted.len().saturating_sub(BYTES_NOTE.len()));
+    }
+
     /// Returns the rest of the text. After a gap it says how much is missing, and goes on with a whole line.
     pub fn finish(mut self) -> Vec<u8> {
-        let Some(lines) = self.omitted_lines else { return self.tail.into() };
+        if self.omitted_lines.is_none() {
+            return self.tail.into();
+        }
         let mut first_half = self.tail.iter().take(self.tail.len() / 2);
         let start = first_half.position(|byte| *byte == b'\n').map_or(0, |end| end + 1);
-        let omitted = (lines + usize::from(start > 0)).max(1);
+        self.omit(start);
+        let omitted = self.omitted_lines.unwrap_or(0).max(1);
+        let bound = if self.has_omitted_gap { "more than " } else { "" };
         let line_end = if self.is_mid_line { "\n" } else { "" };
-        let mut rest = format!("{line_end}[lines of this log that are not kept: {omitted}]\n").into_bytes();
-        rest.extend(self.tail.drain(start..));
+        let mut rest = format!("{line_end}{LINES_NOTE}{bound}{omitted}]\n").into_bytes();
+        rest.extend(self.tail);
         rest
     }
 }
@@ -84,5 +124,11 @@ mod tests {
             "line 10\n[lines of this log that are not kept: 86]\nline 97\nline 98\nline 99\n"
         );
         assert_eq!(excerpt(&"x".repeat(99), 8), "xx\n[lines of this log that are not kept: 1]\nxxxxxx");
+    }
+
+    #[test]
+    fn omitted_gap_is_not_passed_off_as_one_line() {
+        let log = format!("line 10\n{}line 11\n{}", note_on_missing(500), "line 99\n".repeat(3));
+        assert!(excerpt(&log, 35).contains("not kept: more than 2]"), "{}", excerpt(&log, 35));
     }
 }

@@ -9,24 +9,45 @@ use crate::ids::UnixMs;
 
 /// The length at which a line is broken, so that a program can't make its reader hold all of its output.
 pub const MAX_LINE: usize = 1 << 20;
+/// The nanoseconds of a millisecond.
+pub const NS_PER_MS: u64 = 1_000_000;
 /// More bytes than a line's time and its member's name have.
 const MAX_HEAD: usize = 192;
 
 /// Returns the time as it begins a line: RFC 3339 with a fixed width, as a kubelet writes it, and a space.
 pub fn format_time(time: UnixMs) -> String {
-    let time = Timestamp::from_millisecond(i64::try_from(time.0).unwrap_or_default()).unwrap_or_default();
+    format_time_ns(time.0.saturating_mul(NS_PER_MS))
+}
+
+/// Like [`format_time`], for nanoseconds since 1970.
+pub fn format_time_ns(time_ns: u64) -> String {
+    let time = Timestamp::from_nanosecond(time_ns.into()).unwrap_or_default();
     format!("{time:.9} ")
 }
 
 /// Splits a line into the time at its start and the rest.
 pub fn split_time(line: &[u8]) -> (Option<UnixMs>, &[u8]) {
+    let (time_ns, rest) = split_time_ns(line);
+    (time_ns.map(|time_ns| UnixMs(time_ns / NS_PER_MS)), rest)
+}
+
+/// Like [`split_time`], with nanoseconds since 1970.
+pub fn split_time_ns(line: &[u8]) -> (Option<u64>, &[u8]) {
     // A kubelet writes the offset of its node's time zone, unless that is UTC.
     let parse = |length: usize| {
         (line.get(length) == Some(&b' ') && line[19] == b'.').then_some(())?;
         let time: Timestamp = str::from_utf8(&line[..length]).ok()?.parse().ok()?;
-        Some((Some(UnixMs(time.as_millisecond().try_into().ok()?)), &line[length + 1..]))
+        Some((Some(time.as_nanosecond().try_into().ok()?), &line[length + 1..]))
     };
     parse(30).or_else(|| parse(35)).unwrap_or((None, line))
+}
+
+/// Returns true if these bytes could be a time, or the beginning of one, that no text follows yet.
+pub(crate) fn may_begin_with_time(line: &[u8]) -> bool {
+    match split_time_ns(line) {
+        (Some(_), rest) => rest.is_empty(),
+        (None, _) => line.len() <= 35 && line.iter().take(4).all(u8::is_ascii_digit),
+    }
 }
 
 /// Splits a line, after its time, into the name of a member and its text.

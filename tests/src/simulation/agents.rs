@@ -11,6 +11,7 @@ use super::clock::Clock;
 use super::facts::Fact;
 use super::federation::Simulation;
 use super::process::{Machine, OrderBoundary, Process, guarded};
+use super::queue::SimulationEvent;
 use super::runtime::RuntimeOrder;
 
 /// The process of an agent.
@@ -71,6 +72,9 @@ impl Simulation {
                 process.core = Some(core);
                 self.asked_nothing(agent);
                 self.open_nodes(agent);
+                if self.now_us < self.runtimes[agent].disk_full_until_us {
+                    self.queue.add(self.now_us, SimulationEvent::MeasureDisk { agent });
+                }
                 self.carry_out_agent(agent, outputs);
                 for attempt in Vec::from_iter(self.runtimes[agent].live()) {
                     self.tell_progress(agent, attempt);

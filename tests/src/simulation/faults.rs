@@ -45,7 +45,7 @@ pub(crate) enum Fault {
     BreakLinks,
     /// A process crashes, and bits on its disk flip before it restarts.
     FlipBits,
-    /// A disk is full at one of its next writes.
+    /// A disk is full at one of its next writes. An agent's stays full for up to 80 s.
     DiskFull,
     /// A sync of a disk fails.
     SyncFails,

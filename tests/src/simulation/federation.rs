@@ -296,6 +296,7 @@ impl Simulation {
             SimulationEvent::GiveUp { operation, attempt } => self.gives_up(operation, attempt),
             SimulationEvent::Fault(number, fault) => self.strike(number, fault),
             SimulationEvent::Trouble { trouble, until_us } => self.trouble(trouble, until_us),
+            SimulationEvent::MeasureDisk { agent } => self.measure_disk(agent),
             SimulationEvent::Heal(number) => self.net.heal(number),
             SimulationEvent::Resume { process, life } => self.resume(process, life),
             SimulationEvent::Restart { process } => self.restart(process),

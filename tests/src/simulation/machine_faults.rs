@@ -7,6 +7,7 @@
 //! The simulated disk fails only once and would accept a second write, so that a wrong retry is
 //! detected.
 
+use agent::cluster::Input;
 use coordinator::raft::SimDisk;
 use protocol::control::AttemptState;
 use protocol::errors::FailureClass;
@@ -39,6 +40,13 @@ impl Simulation {
             return;
         }
         let after = self.dice.faults.below(40);
+        if let (Process::Agent(agent), DiskError::Full) = (process, error) {
+            self.fill_agent_disk(agent, after * 2 * SECOND);
+            // Its journal has reserved space, which is enough in half of the cases.
+            if after.is_multiple_of(2) {
+                return;
+            }
+        }
         let down_us = self.down_time();
         self.judge
             .record_fact(self.now_us, &Fact::Fault { what: format!("the disk of {process} is to fail: {error:?}") });
@@ -47,6 +55,23 @@ impl Simulation {
         machine.loses_power = error == DiskError::Sync;
         machine.fails_at = Some(machine.disk.changes() + after);
         machine.disk.arm_error(after);
+    }
+
+    /// Lets the disk of an agent's attempts be full for a while. None starts there meanwhile, but all can end.
+    fn fill_agent_disk(&mut self, agent: usize, length_us: u64) {
+        let what = format!("the disk of {} is full for {} s", Process::Agent(agent), length_us / SECOND);
+        self.judge.record_fact(self.now_us, &Fact::Fault { what });
+        let until_us = self.now_us + length_us;
+        self.runtimes[agent].disk_full_until_us = until_us;
+        for at_us in [self.now_us + SECOND, until_us + SECOND] {
+            self.queue.add(at_us, SimulationEvent::MeasureDisk { agent });
+        }
+    }
+
+    /// Tells an agent whether its disk is full.
+    pub(super) fn measure_disk(&mut self, agent: usize) {
+        let is_full = self.now_us < self.runtimes[agent].disk_full_until_us;
+        self.agent_takes(agent, Input::Disk { is_full });
     }
 
     /// Returns true if a process's disk has failed since the process started. Then the process must
@@ -143,6 +168,11 @@ impl Simulation {
             machine.clock.ahead_ms = ahead_ms;
             machine.fails_at = None;
             machine.slow_until_us = 0;
+        }
+        for agent in 0..AGENTS {
+            if std::mem::take(&mut self.runtimes[agent].disk_full_until_us) > self.now_us {
+                self.queue.add(self.now_us, SimulationEvent::MeasureDisk { agent });
+            }
         }
     }
 }

@@ -60,6 +60,8 @@ pub(crate) enum SimulationEvent {
     Trouble { trouble: Trouble, until_us: u64 },
     /// The network fault with this number ends.
     Heal(u64),
+    /// An agent looks at the free space of its disk.
+    MeasureDisk { agent: usize },
     /// A paused process resumes.
     Resume { process: Process, life: u64 },
     /// A crashed process restarts.

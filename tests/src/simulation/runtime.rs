@@ -46,6 +46,8 @@ pub(crate) struct Runtime {
     runs: BTreeMap<AttemptId, AttemptState>,
     /// For each live attempt, its current members, and those that ended or never started.
     members: BTreeMap<AttemptId, (BTreeSet<Name>, BTreeSet<Name>)>,
+    /// Until then, its disk is full.
+    pub disk_full_until_us: u64,
     /// The number of times that an attempt got more members.
     pub growths: u64,
     /// Attempts that were stopped before they arrived, and must never start.
@@ -147,8 +149,9 @@ impl Simulation {
         let waiting_for = "its members".repeat(if self.has_long_texts { 400 } else { 1 });
         self.queue
             .add(starting, SimulationEvent::Run { cluster, attempt, state: AttemptState::Starting { waiting_for } });
-        if random.chance(30) && self.scenario != Scenario::Busy {
-            let state = failed(FailureClass::Infrastructure, "a node went away");
+        let lacks_space = self.now_us < self.runtimes[cluster].disk_full_until_us;
+        if (random.chance(30) && self.scenario != Scenario::Busy) || lacks_space {
+            let state = failed(FailureClass::Infrastructure, if lacks_space { "no space" } else { "a node went away" });
             let at = starting + random.below(SECOND);
             return self.queue.add(at, SimulationEvent::Run { cluster, attempt, state });
         }

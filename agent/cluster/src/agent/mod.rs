@@ -157,6 +157,7 @@ impl Agent {
                 self.announce(ClusterInfo { prices, ..self.config.cluster.clone() }, now, &mut out)
             }
             Input::Kinds(kinds) => self.announce(ClusterInfo { kinds, ..self.config.cluster.clone() }, now, &mut out),
+            Input::Disk { is_full } => self.table.set_disk_full(is_full, now),
             // Only on ticks: a pass over all nodes for each node's frame would take quadratic time.
             Input::Tick => self.table.tick(now),
         }

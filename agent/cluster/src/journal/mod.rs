@@ -8,6 +8,7 @@
 //! sent can be forgotten.
 
 mod older;
+mod space;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -199,6 +200,8 @@ pub struct Journal {
     contents: Contents,
     batch: Batch,
     commits: u64,
+    /// `None` unless the journal is a file.
+    space: Option<space::ReservedSpace>,
 }
 
 impl std::fmt::Debug for Journal {
@@ -217,7 +220,7 @@ impl Journal {
             let backend = FileBackend::new(options.map_err(file)?).map_err(storage("open its file"))?;
             Self::open(backend, incarnation_if_new)
         };
-        let journal = match open() {
+        let mut journal = match open() {
             Err(JournalError::Format { found: older::FORMAT }) => {
                 tracing::info!(path = %path.display(), "rewriting the journal of an earlier version");
                 older::renew(path)?;
@@ -227,6 +230,7 @@ impl Journal {
         }?;
         // Only after opening: until then another process might be writing that file.
         rewrite::remove_unfinished(path).map_err(file)?;
+        journal.space = Some(space::ReservedSpace::of(path).map_err(file)?);
         Ok(journal)
     }
 
@@ -275,7 +279,7 @@ impl Journal {
         }
         write.commit().map_err(storage("commit the first write"))?;
         let contents = read(&db, release)?;
-        Ok(Self { db: Some(db), incarnation, contents, batch: Batch::default(), commits: 0 })
+        Ok(Self { db: Some(db), incarnation, contents, batch: Batch::default(), commits: 0, space: None })
     }
 
     /// Creates a journal without storage from state that is stored elsewhere. It is unknown which
@@ -298,7 +302,7 @@ impl Journal {
             }
             contents.records.insert(attempt, record);
         }
-        Self { db: None, incarnation, contents, batch: Batch::default(), commits: 0 }
+        Self { db: None, incarnation, contents, batch: Batch::default(), commits: 0, space: None }
     }
 
     /// Returns true if the journal survives a restart.
@@ -386,6 +390,7 @@ impl Journal {
         }
         write.commit().map_err(storage("commit"))?;
         self.commits += 1;
+        self.space.iter_mut().for_each(space::ReservedSpace::renew);
         Ok(())
     }
 }

@@ -54,6 +54,7 @@ pub enum FrameOutcome {
 /// The capacity table.
 #[derive(Debug, Default)]
 pub struct Table {
+    is_disk_full: bool,
     rows: Vec<Row>,
     by_name: BTreeMap<NodeName, usize>,
     devices: Vec<Device>,
@@ -211,6 +212,12 @@ impl Table {
                 self.refresh_state(row, now);
             }
         }
+    }
+
+    /// Closes all nodes while the disk is full. Otherwise each queued job would use up its retries there.
+    pub fn set_disk_full(&mut self, is_full: bool, now: MonotonicMs) {
+        self.is_disk_full = is_full;
+        (0..self.rows.len()).for_each(|row| self.refresh_state(row, now));
     }
 
     /// Allocates devices for a launch. If some are missing, explains with numbers what is missing
@@ -380,6 +387,7 @@ impl Table {
         let state = match &at.kubernetes {
             _ if unheard => NodeState::Stale,
             Some(_) if self.kubernetes.is_silent(now) => NodeState::Stale,
+            _ if self.is_disk_full => NodeState::Cordoned,
             Some(of) if of.is_closed() => NodeState::Cordoned,
             // It is measured but not a node of this cluster, so nothing can be started there.
             None if self.kubernetes.has_all_nodes() && at.measured.is_some() => NodeState::Cordoned,

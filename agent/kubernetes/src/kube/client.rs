@@ -1,8 +1,8 @@
 //! The client of the cluster's API server, by a kubeconfig or by the service account of the agent's
 //! pod.
 //!
-//! No request waits for ever: connecting takes 10 s at most, and a server that is silent for 30 s,
-//! before or within a response, counts as gone. Replaced credentials are picked up while the agent
+//! No request but that for a followed log waits for ever: connecting takes 10 s at most, and a server that is
+//! silent for 30 s, before or within a response, counts as gone. Replaced credentials are picked up while the agent
 //! runs: the certificate authority's file with the next connection ([`tls`](super::tls)), and a
 //! token's file within a minute (by `kube`).
 
@@ -149,6 +149,9 @@ fn client(config: &Config, read_timeout: Duration, gate: Option<Arc<Gate>>) -> R
     let pool = Pool::builder(TokioExecutor::new()).pool_timer(TokioTimer::new()).build(https.wrap_connector(tcp));
     let send = move |request: http::Request<Body>| {
         let shut = request.method() != Method::GET && gate.as_ref().is_some_and(|gate| !gate.is_open());
+        // A pod may be quiet for days, and its log has no keep-alives. Those of TCP still find a server that is gone.
+        let follows_log = request.uri().path().ends_with("/log")
+            && request.uri().query().is_some_and(|query| query.split('&').any(|pair| pair == "follow=true"));
         let gate = gate.clone();
         let response = pool.request(request.map(|body| GatedBody::new(body, gate)));
         async move {
@@ -159,7 +162,7 @@ fn client(config: &Config, read_timeout: Duration, gate: Option<Arc<Gate>>) -> R
             let response = tokio::time::timeout(read_timeout, response).await;
             let response = response.map_err(|_| BoxError::from(ServerSilent(read_timeout)))??;
             super::retry_after::note(response.headers());
-            Ok::<_, BoxError>(response.map(|body| TimedBody::new(body, read_timeout)))
+            Ok::<_, BoxError>(response.map(|body| TimedBody::new(body, read_timeout, follows_log)))
         }
     };
     let service = ServiceBuilder::new()
@@ -193,11 +196,12 @@ struct TimedBody {
     body: Incoming,
     read_timeout: Duration,
     deadline: Pin<Box<Sleep>>,
+    may_be_silent: bool,
 }
 
 impl TimedBody {
-    fn new(body: Incoming, read_timeout: Duration) -> Self {
-        Self { body, read_timeout, deadline: Box::pin(sleep(read_timeout)) }
+    fn new(body: Incoming, read_timeout: Duration, may_be_silent: bool) -> Self {
+        Self { body, read_timeout, deadline: Box::pin(sleep(read_timeout)), may_be_silent }
     }
 }
 
@@ -212,6 +216,7 @@ impl HttpBody for TimedBody {
                 self.deadline.as_mut().reset(deadline);
                 Poll::Ready(frame.map(|frame| frame.map_err(BoxError::from)))
             }
+            Poll::Pending if self.may_be_silent => Poll::Pending,
             Poll::Pending => match self.deadline.as_mut().poll(cx) {
                 Poll::Ready(()) => Poll::Ready(Some(Err(ServerSilent(self.read_timeout).into()))),
                 Poll::Pending => Poll::Pending,

@@ -21,7 +21,7 @@
 //! | `ownership`, `progress`, `manifests` | the pods of an attempt; its progress by its objects; the layout of these objects |
 //! | `found`, `shared_services` | the objects that a new runtime finds; Services that several attempts use |
 //! | `records` | records of attempts, and where they are stored |
-//! | `launch_cache`, `pod_creation_errors`, `pod_events`, `logs`, `log_files`, `guards`, `newcomers`, `frameworks`, `served_kinds` | services for attempts |
+//! | `launch_cache`, `pod_creation_errors`, `pod_events`, `logs`, `guards`, `newcomers`, `frameworks`, `served_kinds` | services for attempts |
 //! | `nodes`, `watching`, `jobs`, `seen`, `incidents`, `api_client`, `protobuf`, `response_cache` | watches and requests |
 //! | `departed`, `pod_wait`, `failure`, `gang`, `pods`, `kinds`, `labels`, `settings` | types and functions without state |
 
@@ -37,12 +37,10 @@ mod frameworks;
 mod gang;
 mod guards;
 mod incidents;
-mod job_logs;
 mod jobs;
 mod kinds;
 pub(crate) mod labels;
 mod launch_cache;
-mod log_files;
 mod logs;
 mod manifests;
 mod nodes;
@@ -72,7 +70,6 @@ mod unauthenticated;
 mod verdict;
 mod waits;
 mod watching;
-mod worker_pods;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -93,16 +90,13 @@ pub use settings::{GuardSettings, KubernetesSettings, Pin, PullPolicy};
 
 use agent_cluster::{Assignment, KnownAttempt, MemberAssignment};
 use agent_runtime::code::CodeCache;
-use agent_runtime::members;
 use agent_runtime::page::{Page, PageError, gone};
 use agent_runtime::tokens::TokenSource;
 use agent_runtime::{Devices, FrameworkCheck, Runtime, RuntimeError, RuntimeEvent};
 use api_client::ApiClient;
 use attempt::Origin;
-use job_logs::JobWorkers;
 use launch_cache::LaunchCache;
-use log_files::LogFiles;
-use logs::{LogSource, ReadMode};
+use logs::LogFolder;
 use nodes::ObservedNodes;
 use pod_creation_errors::PodCreationErrors;
 use records::Launch;
@@ -129,7 +123,7 @@ impl KubernetesRuntime {
         let shared = Arc::new(Shared {
             records: RecordStore::new(api.clone(), &settings.own_namespace, settings.cluster.clone()),
             services: SharedServices::new(api.clone(), &settings),
-            log_files: LogFiles::new(settings.log_folder.clone(), settings.log_retention),
+            logs: LogFolder::new(settings.log_folder.clone(), settings.log_retention),
             launch_cache: LaunchCache::new(),
             pod_creation_errors: PodCreationErrors::new(settings.look_every / 2),
             seen: Arc::default(),
@@ -171,67 +165,6 @@ impl KubernetesRuntime {
     /// Sets the cache of uploaded code. Call it once, before the first launch.
     pub fn set_code_cache(&self, cache: CodeCache) {
         let _ = self.shared.code.set(cache);
-    }
-
-    /// Reads an attempt's log: that of its program, or that of one worker. Workers are numbered
-    /// from 0 through all groups without Ray's head and Spark's driver. With `follow` the log goes
-    /// on until the pods have ended. Once they are gone, only the copies in `log_files` are left.
-    pub async fn logs(&self, attempt: AttemptId, worker: Option<u32>, follow: bool) -> Result<KubernetesLog, LogError> {
-        let Some(number) = worker else { return self.logs_of_pods(attempt, None, follow).await };
-        let files = &self.shared.log_files;
-        if let Some(copy) = files.open_worker(attempt, number).await {
-            return Ok(copy);
-        }
-        match self.logs_of_pods(attempt, worker, follow).await {
-            Err(missing @ (LogError::Unknown | LogError::NoWorker(_))) => {
-                files.open_unfinished_worker(attempt, number).await.ok_or(missing)
-            }
-            opened => opened,
-        }
-    }
-
-    async fn logs_of_pods(
-        &self,
-        attempt: AttemptId,
-        worker: Option<u32>,
-        follow: bool,
-    ) -> Result<KubernetesLog, LogError> {
-        let Shared { api, seen, records, log_files, .. } = &*self.shared;
-        let mode = if follow { ReadMode::Follow } else { ReadMode::Now };
-        let objects = seen.objects(attempt);
-        let namespace = objects.pods.values().find_map(|pod| pod.metadata.namespace.as_deref());
-        let record = records.get(attempt);
-        let job = record.as_ref().and_then(|record| JobWorkers::of(record.order.as_ref()?));
-        if let Some(order) =
-            record.as_ref().and_then(|record| record.order.as_ref()).filter(|order| order.spec.defined_kind().is_some())
-        {
-            let source = LogSource::Members { placement: &order.placement, worker };
-            return match KubernetesLog::open(api, namespace, attempt, source, mode).await {
-                Err(LogError::Unknown) if worker.is_none() => log_files.open(attempt).await,
-                opened => opened,
-            };
-        }
-        if let Some(number) = worker {
-            if let Some(job) = job {
-                return job.open_log(&self.shared, worker, mode).await;
-            }
-            let order = record.and_then(|record| record.current_order());
-            let order = order.ok_or(LogError::NoWorker(number))?;
-            let (group, index) = members::worker(&order, number).ok_or(LogError::NoWorker(number))?;
-            let source = LogSource::Worker { group, index, number };
-            return KubernetesLog::open(api, namespace, attempt, source, mode).await;
-        }
-        if log_files.is_complete(attempt).await {
-            return log_files.open(attempt).await;
-        }
-        let opened = match job {
-            Some(job) => job.open_log(&self.shared, None, mode).await,
-            None => KubernetesLog::open(api, namespace, attempt, LogSource::Program, mode).await,
-        };
-        match opened {
-            Err(LogError::Unknown) => log_files.open(attempt).await,
-            opened => opened,
-        }
     }
 
     /// Returns the kinds that the cluster serves and that this agent may create, as `ClusterInfo::kinds` has them.

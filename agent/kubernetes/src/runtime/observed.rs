@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
 
+use agent_runtime::guard::plan::MEMBER;
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use kube::core::DynamicObject;
 use protocol::ids::AttemptId;
@@ -17,7 +18,7 @@ use super::departed::DepartedPod;
 use super::incidents::Incidents;
 use super::kinds::Kind;
 use super::labels::{PINNED_NODE, PREFERRED_NODE};
-use super::pods::{DEFAULT_CONTAINER, has_gate, is_terminating, main_container, node_of, was_killed};
+use super::pods::{DEFAULT_CONTAINER, has_gate, is_terminating, main_container, member_name, node_of, was_killed};
 use super::watching::ObservedState;
 
 /// The number of removed pods that are kept for an attempt.
@@ -185,6 +186,11 @@ impl ObservedObjects {
         self.lock().get(&attempt).map(|entry| entry.objects.clone()).unwrap_or_default()
     }
 
+    /// Returns one pod of an attempt.
+    pub(super) fn pod(&self, attempt: AttemptId, name: &str) -> Option<Pod> {
+        self.lock().get(&attempt)?.objects.pods.get(name).cloned()
+    }
+
     /// True if no object of the attempt is known.
     pub(super) fn has_none(&self, attempt: AttemptId) -> bool {
         self.lock().get(&attempt).is_none_or(|entry| entry.objects.is_empty())
@@ -341,14 +347,15 @@ impl ObservedObjects {
     }
 }
 
-/// Returns a pod with only its names, labels, node, gates, grace period, main container and status, and its affinity
+/// Returns a pod with only its names, labels, node, gates, grace period, main container, member and status, and its affinity
 /// until it is released. The agent itself wrote the rest.
 pub(super) fn trimmed(mut pod: Pod) -> Pod {
     pod.metadata.managed_fields = None;
     let main = main_container(&pod).map(|main| (DEFAULT_CONTAINER.to_owned(), main.to_owned()));
+    let member = member_name(&pod).map(|name| (MEMBER.to_owned(), name.to_owned()));
     let annotations = pod.metadata.annotations.take().into_iter().flatten();
     let kept: BTreeMap<_, _> =
-        annotations.filter(|(key, _)| key == PINNED_NODE || key == PREFERRED_NODE).chain(main).collect();
+        annotations.filter(|(key, _)| key == PINNED_NODE || key == PREFERRED_NODE).chain(main).chain(member).collect();
     pod.metadata.annotations = (!kept.is_empty()).then_some(kept);
     let is_gated = has_gate(&pod);
     pod.spec = pod.spec.map(|spec| PodSpec {

@@ -34,7 +34,7 @@ impl PodNames {
 
 /// Writes the names of an ending attempt's pods to a file.
 pub(super) async fn remember_pods(shared: &Shared, attempt: AttemptId) -> io::Result<()> {
-    let Some((path, pods)) = shared.log_files.pods_path(attempt).zip(PodNames::of(shared, attempt)) else {
+    let Some((path, pods)) = shared.logs.pods_path(attempt).zip(PodNames::of(shared, attempt)) else {
         return Ok(());
     };
     if let Some(folder) = path.parent() {
@@ -48,7 +48,7 @@ impl KubernetesRuntime {
     pub async fn pod_events(&self, attempt: AttemptId) -> Result<KubernetesLog, LogError> {
         let shared = &*self.shared;
         let remembered = async {
-            let bytes = tokio::fs::read(shared.log_files.pods_path(attempt)?).await.ok()?;
+            let bytes = tokio::fs::read(shared.logs.pods_path(attempt)?).await.ok()?;
             serde_json::from_slice(&bytes).ok()
         };
         let pods = remembered.await.or_else(|| PodNames::of(shared, attempt)).ok_or(LogError::Unknown)?;

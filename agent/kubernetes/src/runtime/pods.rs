@@ -1,5 +1,6 @@
 //! Reads the status of single pods. Pure.
 
+use agent_runtime::guard::plan::MEMBER;
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodCondition, PodSchedulingGate};
 use protocol::kubernetes::is_extended;
 
@@ -143,7 +144,8 @@ pub(super) fn has_failed(pod: &Pod) -> bool {
 }
 
 /// Returns the container that runs the workload's program, if the pod has several: the one that its annotation names,
-/// else the first with accelerators, else the first. Service meshes set the annotation when they put their proxy first.
+/// else the first with accelerators, else the first with Tidewater's variables, else the first. A service mesh may put its
+/// proxy first without setting the annotation, but that proxy has no such variables.
 pub(super) fn main_container(pod: &Pod) -> Option<&str> {
     let annotated = pod.metadata.annotations.as_ref().and_then(|annotations| annotations.get(DEFAULT_CONTAINER));
     let all = pod.spec.as_ref().map_or(&[][..], |spec| &spec.containers);
@@ -154,8 +156,18 @@ pub(super) fn main_container(pod: &Pod) -> Option<&str> {
     };
     let mut init_containers = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
     let has_several = all.len() > 1 || init_containers.any(|init| init.restart_policy.as_deref() == Some("Always"));
-    let by_spec = || Some(&all.iter().find(has_devices).or(all.first()).filter(|_| has_several)?.name);
+    let is_own = |container: &&Container| container.env.iter().flatten().any(|one| one.name.starts_with("TIDEWATER_"));
+    let own = || all.iter().find(is_own);
+    let by_spec = || Some(&all.iter().find(has_devices).or_else(own).or(all.first()).filter(|_| has_several)?.name);
     annotated.or_else(by_spec).map(String::as_str)
+}
+
+/// Returns the name that the agent has given the pod's member. A trimmed pod has it as an annotation.
+pub(super) fn member_name(pod: &Pod) -> Option<&str> {
+    let mut variables = pod.spec.iter().flat_map(|spec| &spec.containers).flat_map(|one| one.env.iter().flatten());
+    variables
+        .find(|variable| variable.name == MEMBER)
+        .map_or_else(|| annotation(pod, MEMBER), |own| own.value.as_deref())
 }
 
 /// Returns the exit code of the main container of a pod with several, once it has exited.

@@ -19,6 +19,7 @@ use super::attempt::{self, AttemptContext, Origin};
 use super::departed::DepartedPod;
 use super::found::{FoundObjects, missing_pods};
 use super::labels::{Owner, attempt_of, attempt_selector, cluster_selector, deletion_command};
+use super::logs;
 use super::records::AttemptRecord;
 use super::records::encoding::UnreadableRecord;
 use super::records::store::LoadedRecords;
@@ -197,9 +198,7 @@ async fn end_orphans(shared: &Arc<Shared>) {
     let mut unattended = UnattendedClusters::default();
     loop {
         tokio::time::sleep(shared.settings.sweep_every).await;
-        if let Err(error) = shared.log_files.delete_old().await {
-            tracing::warn!(%error, "old logs of attempts can't be deleted");
-        }
+        logs::delete_old(shared).await;
         delete_old_records(shared).await;
         if let Err(error) = shared.services.sweep().await {
             tracing::warn!(%error, "unused Services can't be deleted yet");

@@ -18,7 +18,7 @@ use super::api_client::ApiClient;
 use super::guards::GuardLeases;
 use super::kinds::Kind;
 use super::launch_cache::LaunchCache;
-use super::log_files::LogFiles;
+use super::logs::LogFolder;
 use super::nodes::ObservedNodes;
 use super::observed::ObservedObjects;
 use super::pod_creation_errors::PodCreationErrors;
@@ -35,7 +35,7 @@ pub(super) struct Shared {
     pub api: ApiClient,
     pub records: RecordStore,
     pub services: SharedServices,
-    pub log_files: LogFiles,
+    pub logs: LogFolder,
     pub launch_cache: LaunchCache,
     pub pod_creation_errors: PodCreationErrors,
     /// All attempts' objects, as far as watches have reported them.

@@ -7,13 +7,15 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 /// The critical fields that this version knows.
 const KNOWN: [&str; 0] = [];
+/// The suffixes of the files that become the next two versions of a file.
+const RESERVED: [&str; 2] = ["new", "spare"];
 
 #[derive(Default, Deserialize)]
 struct Marks {
@@ -21,16 +23,37 @@ struct Marks {
     critical: Vec<String>,
 }
 
+/// Takes the space for the next two writes of up to `bytes` to `path`, so that they succeed on a full disk.
+pub fn reserve(path: &Path, bytes: usize) -> io::Result<()> {
+    RESERVED.iter().try_for_each(|kind| fs::write(beside(path, kind)?, vec![b' '; bytes]))
+}
+
+/// Frees what is left of that space.
+pub fn release(path: &Path) {
+    for file in RESERVED.iter().filter_map(|kind| beside(path, kind).ok()) {
+        // It may be used up.
+        let _ = fs::remove_file(file);
+    }
+}
+
+fn beside(path: &Path, kind: &str) -> io::Result<PathBuf> {
+    let name = path.file_name().ok_or_else(|| io::Error::other("a file without a name"))?;
+    Ok(path.with_file_name(format!(".{}.{kind}", name.to_string_lossy())))
+}
+
 /// Writes `bytes` to `path`. After a crash, the file has either the old or the new content.
 pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let dir = path.parent().ok_or_else(|| io::Error::other("a file without a folder"))?;
-    let name = path.file_name().ok_or_else(|| io::Error::other("a file without a name"))?;
     // Each file has only one writer at a time: the guard, or the agent that holds the guard's lock.
-    let aside = dir.join(format!(".{}.new", name.to_string_lossy()));
-    let mut file = File::create(&aside)?;
+    let aside = beside(path, RESERVED[0])?;
+    // Truncating it first would give up its reserved space.
+    let mut file = File::options().write(true).create(true).truncate(false).open(&aside)?;
     file.write_all(bytes)?;
+    file.set_len(bytes.len() as u64)?;
     file.sync_all()?;
     fs::rename(&aside, path)?;
+    // Most files have no reserved space.
+    let _ = fs::rename(beside(path, RESERVED[1])?, &aside);
     File::open(dir)?.sync_all()
 }
 

@@ -1,8 +1,8 @@
 //! The guard: a small process per attempt that outlives the agent that started it.
 //!
 //! It runs the attempt's [`plan`], becomes the parent of all orphaned descendants, serves the agent
-//! on a [`socket`], and only reports the attempt as gone once no descendant is left. It uses a
-//! single thread and no async runtime. Only the agent's process runtime starts guards and reads
+//! on a [`socket`], and only reports the attempt as gone once no descendant is left. It uses no
+//! async runtime, and further threads only for the processes' [`output`]. Only the agent's process runtime starts guards and reads
 //! their [`record`]s.
 //!
 //! A plan is started at most once. The guard holds a lock for its lifetime, refuses a record that
@@ -11,11 +11,13 @@
 
 pub mod commands;
 pub mod durable;
+pub mod executors;
 pub mod log_file;
 pub mod log_times;
 mod members;
 pub mod notice;
 mod oom;
+pub mod output;
 pub mod plan;
 pub mod record;
 pub mod socket;
@@ -81,7 +83,8 @@ fn guard(record: &GuardRecord) -> io::Result<bool> {
     let signals = sys::Signals::open()?;
     let commands = commands::Commands::listen(record.dir())?;
     let server = Server::listen(record.dir())?;
+    let output = output::Output::open(record, plan.user)?;
     durable::write_json(&record.path("started.json"), &Started { guard_pid: std::process::id() })?;
-    supervise::supervise(record, &plan, &signals, server, commands)?;
+    supervise::supervise(record, &plan, &signals, server, commands, output)?;
     Ok(true)
 }

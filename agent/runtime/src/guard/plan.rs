@@ -52,7 +52,7 @@ pub struct Process {
     pub env: BTreeMap<String, String>,
     /// The working directory.
     pub cwd: PathBuf,
-    /// The file to which its output is appended.
+    /// The file with the beginning of its output.
     pub log: PathBuf,
     /// The effect of its end.
     pub role: Role,

@@ -20,6 +20,10 @@ use serde::{Deserialize, Serialize};
 use super::durable;
 use super::plan::{Plan, Resize};
 
+/// The space for an outcome, whose message has the end of a log, and for an order to stop.
+const OUTCOME_BYTES: usize = 16 * 1024;
+const STOP_BYTES: usize = 256;
+
 /// The record of one attempt.
 #[derive(Debug, Clone)]
 pub struct GuardRecord {
@@ -118,6 +122,19 @@ impl GuardRecord {
     /// Returns the path of a file in the folder.
     pub fn path(&self, name: &str) -> PathBuf {
         self.dir.join(name)
+    }
+
+    /// Takes the space for the outcome and for orders to stop. Otherwise a full disk could keep an attempt running, or
+    /// have it run again.
+    pub fn reserve_space(&self) -> io::Result<()> {
+        durable::reserve(&self.path("outcome.json"), OUTCOME_BYTES)?;
+        durable::reserve(&self.path("stop.json"), STOP_BYTES)
+    }
+
+    /// Frees what is left of that space.
+    pub fn release_space(&self) {
+        durable::release(&self.path("outcome.json"));
+        durable::release(&self.path("stop.json"));
     }
 
     /// Takes the guard's lock. Returns `None` if a guard or another agent holds it.

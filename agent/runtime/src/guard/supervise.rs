@@ -1,15 +1,14 @@
 //! The supervision of one attempt. It starts all processes, serves the agent, decides the outcome,
 //! ends the remaining processes, and only reports the attempt as gone once none is left.
 //!
-//! Everything runs in one thread, because a child is bound to the lifetime of the thread that
+//! All this runs in one thread, because a child is bound to the lifetime of the thread that
 //! forked it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::OpenOptions;
 use std::io;
 use std::os::fd::AsRawFd;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use pod_guard::fence::{Fence, Permission};
 use protocol::errors::FailureClass;
@@ -17,20 +16,22 @@ use protocol::errors::FailureClass;
 use super::commands::Commands;
 use super::durable;
 use super::log_file::read_small;
-use super::log_times::{self, MarkWriter};
 use super::members::Members;
 use super::notice::Notice;
 use super::oom::{OomKills, OomMonitor};
+use super::output::Output;
 use super::plan::{Plan, Process, Ready, Role, Verdict};
 use super::record::{Ending, GuardRecord, Outcome, Stop, StopWhy};
 use super::socket::{GuardRequest, Server, Status};
 use super::sys::{self, Exit, Reaped, Signals};
-use super::{note, sweep, tail, user};
+use super::{note, sweep, user};
 
 /// Interval at which a ready file is checked.
 const READY_POLL: Duration = Duration::from_millis(100);
 /// Interval at which the remaining processes are checked while an attempt ends.
 const END_POLL: Duration = Duration::from_millis(20);
+/// The longest time between two checks.
+const IDLE_POLL: Duration = Duration::from_secs(1);
 /// The grace period if the guard itself receives a signal to end, in ms.
 const SIGNAL_GRACE_MS: u64 = 5_000;
 
@@ -41,6 +42,7 @@ pub(super) fn supervise(
     signals: &Signals,
     server: Server,
     commands: Commands,
+    output: Output,
 ) -> io::Result<()> {
     let status = Status::Starting { waiting_for: "processes to start".into() };
     let oom = OomMonitor::watch();
@@ -51,7 +53,7 @@ pub(super) fn supervise(
         plan,
         server,
         commands,
-        marks: MarkWriter::default(),
+        output,
         status,
         running: BTreeMap::new(),
         members,
@@ -64,7 +66,6 @@ pub(super) fn supervise(
     loop {
         guard.update_fence();
         let childless = guard.reap_all()?;
-        guard.marks.update();
         guard.check_ready();
         guard.continue_removals();
         if guard.continue_ending(childless) {
@@ -72,10 +73,7 @@ pub(super) fn supervise(
         }
         let mut fds = vec![signals.as_raw_fd()];
         fds.extend(guard.server.fds().chain(guard.commands.fds()));
-        sys::wait_readable(
-            &fds,
-            Some(guard.next_check().map_or(log_times::INTERVAL, |due| due.min(log_times::INTERVAL))),
-        )?;
+        sys::wait_readable(&fds, Some(guard.next_check().map_or(IDLE_POLL, |due| due.min(IDLE_POLL))))?;
         if signals.asked_to_end() {
             guard.stop(Stop { grace_ms: SIGNAL_GRACE_MS, why: StopWhy::Shutdown });
         }
@@ -96,7 +94,7 @@ struct Guard<'a> {
     plan: &'a Plan,
     server: Server,
     commands: Commands,
-    marks: MarkWriter,
+    output: Output,
     status: Status,
     /// Live direct children, by process ID.
     running: BTreeMap<i32, Process>,
@@ -160,8 +158,7 @@ impl Guard<'_> {
     fn start_all(&mut self) {
         self.undecided = self.plan.processes.iter().filter(|p| p.role == Role::Decides).count();
         for process in &self.plan.processes {
-            self.marks.watch(&process.log);
-            match spawn(process, self.plan.user) {
+            match spawn(process, self.plan.user, &mut self.output) {
                 Ok(pid) => {
                     self.running.insert(pid, process.clone());
                 }
@@ -233,7 +230,7 @@ impl Guard<'_> {
                 }
             }
             _ => {
-                let ending = failure(self.plan, process, exit, self.oom.kills());
+                let ending = failure(self.plan, process, exit, self.oom.kills(), &self.output);
                 self.end_at_once(ending, self.plan.end_grace_ms);
             }
         }
@@ -274,8 +271,7 @@ impl Guard<'_> {
             Err(e) => return note(format_args!("can't read the change of members: {e}")),
         };
         for process in self.members.start(&order) {
-            self.marks.watch(&process.log);
-            match spawn(&process, self.plan.user) {
+            match spawn(&process, self.plan.user, &mut self.output) {
                 Ok(pid) => drop(self.running.insert(pid, process)),
                 Err(message) => {
                     note(format_args!("{message}"));
@@ -338,6 +334,7 @@ impl Guard<'_> {
     }
 
     fn finish(mut self) -> io::Result<()> {
+        self.output.finish();
         GuardRecord::remove_scratch(&self.plan.scratch);
         let Decision { ending, notice } = self.ending.take().expect("finish follows a decision");
         let outcome = Outcome { ending, gone: true, killed: notice.was_killed() };
@@ -356,14 +353,12 @@ fn descendants() -> BTreeSet<i32> {
     sweep::descendants(std::process::id() as i32).into_iter().collect()
 }
 
-/// Retries for a minute, because someone may free space on a full disk. After that, the agent has
-/// to determine the outcome itself.
+/// Retries until there is space, in case the reserved space was not enough. Without an outcome, the job would run again.
 fn durable_despite_full_disk(mut write: impl FnMut() -> io::Result<()>) -> io::Result<()> {
-    let began = Instant::now();
     loop {
         match write() {
             // A folder that was deleted doesn't come back.
-            Err(e) if e.kind() != io::ErrorKind::NotFound && began.elapsed() < Duration::from_secs(60) => {
+            Err(e) if e.kind() != io::ErrorKind::NotFound => {
                 note(format_args!("cannot write the outcome: {e}"));
             }
             done => return done,
@@ -373,7 +368,7 @@ fn durable_despite_full_disk(mut write: impl FnMut() -> io::Result<()>) -> io::R
 }
 
 /// Starts one process. The error is shown to the user.
-fn spawn(process: &Process, user: Option<u32>) -> Result<i32, String> {
+fn spawn(process: &Process, user: Option<u32>, output: &mut Output) -> Result<i32, String> {
     let name = &process.name;
     let (program, arguments) = process.argv.split_first().ok_or(format!("member {name} has no command"))?;
     if !process.cwd.is_dir() {
@@ -382,8 +377,8 @@ fn spawn(process: &Process, user: Option<u32>) -> Result<i32, String> {
             process.cwd.display()
         ));
     }
-    let log = |e| format!("member {name}: its log {} cannot be opened: {e}", process.log.display());
-    let out = OpenOptions::new().create(true).append(true).open(&process.log).map_err(log)?;
+    let log = |e| format!("member {name}: its log cannot be opened: {e}");
+    let out = output.add(name).map_err(log)?;
     let err = out.try_clone().map_err(log)?;
     let mut command = Command::new(program);
     command.args(arguments).env_clear().envs(&process.env).current_dir(&process.cwd);
@@ -431,7 +426,7 @@ fn sigkill_cause(oom: Option<OomKills>) -> (FailureClass, String) {
     }
 }
 
-fn failure(plan: &Plan, process: &Process, exit: Exit, oom: Option<OomKills>) -> Ending {
+fn failure(plan: &Plan, process: &Process, exit: Exit, oom: Option<OomKills>, output: &Output) -> Ending {
     let stated = plan.verdict.as_ref().filter(|_| process.role == Role::Decides);
     let stated = stated.and_then(|path| durable::parse(read_small(path).ok()?.as_bytes()).ok());
     if let Some(Verdict { class, message, exit_code }) = stated {
@@ -458,7 +453,7 @@ fn failure(plan: &Plan, process: &Process, exit: Exit, oom: Option<OomKills>) ->
         }
     };
     let class = if process.role == Role::Supports { FailureClass::Infrastructure } else { class };
-    let message = match tail::last_lines(&process.log) {
+    let message = match output.last_lines(name) {
         lines if lines.is_empty() => format!("{what}; its log is empty"),
         lines => format!("{what}; the end of its log:\n{lines}"),
     };

@@ -7,7 +7,7 @@ use super::log_file::open_log;
 
 /// The maximum number of lines and bytes.
 const LINES: usize = 12;
-const BYTES: u64 = 2048;
+pub(super) const BYTES: usize = 2048;
 
 /// Returns the last lines of a file, or an empty string if it is empty or unreadable.
 pub fn last_lines(path: &Path) -> String {
@@ -16,18 +16,21 @@ pub fn last_lines(path: &Path) -> String {
 
 fn read_end(path: &Path) -> std::io::Result<String> {
     let mut file = open_log(path.parent().unwrap_or(path), path)?;
-    let length = file.metadata()?.len();
-    let start = length.saturating_sub(BYTES);
-    file.seek(SeekFrom::Start(start))?;
+    file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(BYTES as u64)))?;
     let mut bytes = Vec::new();
-    file.take(BYTES).read_to_end(&mut bytes)?;
-    let text = String::from_utf8_lossy(&bytes);
+    file.take(BYTES as u64).read_to_end(&mut bytes)?;
+    Ok(of_end(&bytes))
+}
+
+/// Returns the last lines among the last [`BYTES`] of a log.
+pub(super) fn of_end(bytes: &[u8]) -> String {
+    let text = String::from_utf8_lossy(bytes);
     let mut lines: Vec<&str> = text.lines().collect();
-    // The first line is incomplete, so it is dropped unless it is the only one.
-    if start > 0 && lines.len() > 1 {
+    // The first line may be incomplete, so it is dropped unless it is the only one.
+    if bytes.len() == BYTES && lines.len() > 1 {
         lines.remove(0);
     }
-    Ok(lines[lines.len().saturating_sub(LINES)..].join("\n").trim_end().to_owned())
+    lines[lines.len().saturating_sub(LINES)..].join("\n").trim_end().to_owned()
 }
 
 #[cfg(test)]

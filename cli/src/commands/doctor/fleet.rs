@@ -121,6 +121,11 @@ fn setup(status: &ClusterStatus) -> impl Iterator<Item = Finding> {
     };
     [
         certificate.map(|(problem, remedy)| Check::Certificates.warning(problem, remedy)),
+        status
+            .disk_warning
+            .as_deref()
+            .map(split_remedy)
+            .map(|(problem, remedy)| Check::Storage.warning(problem, remedy)),
         status.policy_warning.is_some().then(findings::no_policies),
         status.gpus.keys().any(Sku::is_unknown).then(findings::unknown_model),
         (!status.frameworks.contains(&Framework::Ray)).then(no_ray),

@@ -15,7 +15,7 @@ use crate::exit::Failure;
 use crate::render::Out;
 use crate::render::workload::tasks_of;
 
-/// The most logs that are followed at once. Each takes two of a user's connections.
+/// The most logs that are followed at once. Each takes one of a user's connections.
 const MAX_FOLLOWED: usize = 32;
 /// How often to check whether a task's turn has come.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -88,7 +88,12 @@ impl<W: FnMut(&[u8]) -> anyhow::Result<()>> TaskLogs<'_, W> {
             self.ended.set(self.ended.get() + 1);
             match result {
                 Err(error) if matches!(error.downcast_ref(), Some(Failure::NotFound(_))) => Ok(()),
-                Err(error) if matches!(error.downcast_ref(), Some(ClientError::Refused { .. })) => {
+                Err(error)
+                    if matches!(
+                        error.downcast_ref(),
+                        Some(ClientError::Refused { .. } | ClientError::IncompleteLog { .. })
+                    ) =>
+                {
                     self.out.warn(&format!("index {index}: {error}"));
                     unreadable.set(unreadable.get() + 1);
                     Ok(())

@@ -1,18 +1,10 @@
 //! Reads that compute much. The core's thread, which also sends Raft's heartbeats, only copies the state
 //! for them.
 
-use tokio::sync::Semaphore;
-
 use crate::Api;
 use crate::errors::ApiError;
+use crate::shares::Work;
 use coordinator::handle::{Consistency, View};
-
-/// The number of such reads that are computed at the same time. Others wait.
-const MAX_CONCURRENT: usize = 4;
-
-static PERMITS: Semaphore = Semaphore::const_new(MAX_CONCURRENT);
-/// Large requests have permits of their own, because they wait for computations.
-static REQUEST_PERMITS: Semaphore = Semaphore::const_new(MAX_CONCURRENT);
 
 impl Api {
     /// Reads the state like [`Api::read`], but on another thread, where `look` may take long. It sees no
@@ -34,27 +26,28 @@ impl Api {
     /// # Errors
     /// [`ApiError::Unavailable`] if this process is shutting down.
     pub async fn compute<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
-        run_blocking(&PERMITS, work).await
+        run_blocking(self.turn(Work::Computation).await?, work).await
     }
 }
 
 /// Handles a large request on a thread of its own, so that other requests and probes don't wait for it.
 pub(crate) async fn handle<T: Send + 'static>(
+    api: Api,
     request: impl Future<Output = Result<T, ApiError>> + Send + 'static,
 ) -> Result<T, ApiError> {
     let runtime = tokio::runtime::Handle::current();
-    run_blocking(&REQUEST_PERMITS, move || runtime.block_on(request)).await?
+    // Large requests have a queue of their own, because they wait for computations.
+    run_blocking(api.turn(Work::LargeRequest).await?, move || runtime.block_on(request)).await?
 }
 
-async fn run_blocking<T: Send + 'static>(
-    permits: &'static Semaphore,
+pub(crate) async fn run_blocking<T: Send + 'static>(
+    turn: impl Send + 'static,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ApiError> {
     let shutting_down = || ApiError::Unavailable("this coordinator is shutting down".into());
-    let permit = permits.acquire().await.map_err(|_| shutting_down())?;
     // The work goes on if its client leaves, and must count until it is done.
     let done = spawn(move || {
-        let _permit = permit;
+        let _turn = turn;
         work()
     });
     done.await.map_err(|error| if error.is_panic() { ApiError::Internal } else { shutting_down() })
@@ -77,6 +70,6 @@ mod tests {
 
     #[tokio::test]
     async fn a_panic_is_an_internal_error() {
-        assert_eq!(run_blocking::<()>(&PERMITS, || panic!("on purpose")).await, Err(ApiError::Internal));
+        assert_eq!(run_blocking::<()>((), || panic!("on purpose")).await, Err(ApiError::Internal));
     }
 }

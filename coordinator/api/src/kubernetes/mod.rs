@@ -82,7 +82,7 @@ impl KindRoute {
             return Box::pin(watch::over_websocket(call, socket)).await;
         }
         match body.is_large() {
-            true => crate::http::offload::handle(Box::pin(self.dispatch(call, body))).await,
+            true => crate::http::offload::handle(call.api.clone(), Box::pin(self.dispatch(call, body))).await,
             false => self.dispatch(call, body).await,
         }
     }

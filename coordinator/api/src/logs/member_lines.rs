@@ -1,8 +1,9 @@
 //! Selects one member's lines from the log of a whole batch attempt, in which each begins with `GROUP-INDEX | `.
-//! Once the pods of an attempt are gone, its agent has only that log.
+//! The store has only that log, and so have agents before 0.4.0 once the pods are gone.
 
 use protocol::control::GroupPlacement;
 use protocol::ids::GroupName;
+use protocol::log_excerpt::is_gap_note;
 use protocol::log_lines::{LineRule, split_member, split_time};
 
 /// A rule for the lines of one member. The first also gets the lines that name no member, so that none are lost.
@@ -36,6 +37,8 @@ impl LineRule for MemberLines {
         let line = split_time(head).1;
         match self.split(line) {
             Some((rank, text)) => (rank == self.rank).then(|| [&head[..head.len() - line.len()], text].concat()),
+            // Lines of every member may be missing there.
+            None if previous.is_none() && line.ends_with(b"]\n") && is_gap_note(line) => Some(head.to_vec()),
             None => previous.unwrap_or(self.rank == 0).then(|| head.to_vec()),
         }
     }

@@ -13,13 +13,14 @@ use engine::access::Target;
 use futures_util::stream;
 use protocol::access::Role;
 use protocol::ids::WorkloadKey;
-use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::queue::{self, QueueStart};
 use crate::Api;
 use crate::errors::ApiError;
 use crate::params::Params;
+use crate::shares::{Resource, Share};
 use crate::workloads::key;
 
 /// The time between two renderings.
@@ -31,24 +32,14 @@ const KEEP: Duration = Duration::from_secs(10);
 /// Parts of a page, by the id of their element.
 pub type Parts = Arc<BTreeMap<&'static str, String>>;
 
-/// The maximum number of clients that wait for events. Each costs a rendering a second at most.
-const MAX_VIEWERS: usize = 1_000;
-
 /// The last rendering of a page.
 type LastRendering = Arc<Mutex<Option<(Instant, Parts)>>>;
 
 /// The last renderings of all pages that somebody views: `None` is the dashboard, others are pages
 /// of workloads.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct PageCache {
     pages: std::sync::Mutex<BTreeMap<Option<WorkloadKey>, LastRendering>>,
-    viewers: Arc<Semaphore>,
-}
-
-impl Default for PageCache {
-    fn default() -> Self {
-        Self { pages: Default::default(), viewers: Arc::new(Semaphore::new(MAX_VIEWERS)) }
-    }
 }
 
 impl PageCache {
@@ -110,11 +101,7 @@ pub async fn get(api: Api, Query(params): Query<Params>) -> Result<Response, Api
             PageContent::Workload(key)
         }
     };
-    let viewer = api.pages().viewers.clone().try_acquire_owned().map_err(|_| {
-        ApiError::Overloaded(format!(
-            "{MAX_VIEWERS} pages are open here, which is the limit: close some, or reload this one later"
-        ))
-    })?;
+    let viewer = api.take(Resource::Pages, 1)?;
     let (sent, ready, next) = (BTreeMap::new(), Vec::new(), Instant::now());
     let watcher = PageUpdates { api, page, sent, ready, next, _viewer: viewer };
     let events = stream::unfold(watcher, |mut w| async move {
@@ -130,7 +117,7 @@ struct PageUpdates {
     sent: BTreeMap<&'static str, String>,
     ready: Vec<Event>,
     next: Instant,
-    _viewer: OwnedSemaphorePermit,
+    _viewer: Share,
 }
 
 impl PageUpdates {

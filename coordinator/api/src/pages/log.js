@@ -20,12 +20,26 @@ function plain(text) {
 }
 
 /**
- * Shows a log until it ends. Lines are appended, so that a selection stays.
- * @param {HTMLElement} log
+ * Yields the frames of a response.
  * @param {ReadableStream<BufferSource>} bytes
- * @returns {Promise<void>}
+ * @returns {AsyncGenerator<{data?: string, cursor?: string, waiting?: string, error?: string, end?: boolean}>}
  */
-async function show(log, bytes) {
+async function* framesOf(bytes) {
+  const reader = bytes.pipeThrough(new TextDecoderStream()).getReader();
+  let rest = "";
+  for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
+    const lines = (rest + chunk.value).split("\n");
+    rest = lines.pop() ?? "";
+    yield* lines.map((line) => JSON.parse(line));
+  }
+}
+
+/**
+ * Begins to show a log. Lines are appended, so that a selection stays.
+ * @param {HTMLElement} log
+ * @returns {(base64: string) => void} A function that adds bytes.
+ */
+function show(log) {
   const lastLine = new Text();
   let unwritten = "";
   let length = 0;
@@ -43,17 +57,19 @@ async function show(log, bytes) {
     }
     if (isAtEnd) log.scrollTop = log.scrollHeight;
   };
-  log.replaceChildren();
-  const drawing = setInterval(draw, DRAW_MS);
-  try {
-    const reader = bytes.pipeThrough(new TextDecoderStream()).getReader();
-    for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
-      unwritten = (unwritten + chunk.value).slice(-MAX_LOG);
-    }
-  } finally {
-    clearInterval(drawing);
-    draw();
-  }
+  log.replaceChildren(lastLine);
+  const decoder = new TextDecoder();
+  let isDrawDue = false;
+  return (base64) => {
+    const bytes = Uint8Array.from(atob(base64), (character) => character.charCodeAt(0));
+    unwritten = (unwritten + decoder.decode(bytes, { stream: true })).slice(-MAX_LOG);
+    if (isDrawDue) return;
+    isDrawDue = true;
+    setTimeout(() => {
+      isDrawDue = false;
+      if (log.contains(lastLine)) draw();
+    }, DRAW_MS);
+  };
 }
 
 /**
@@ -65,24 +81,28 @@ async function show(log, bytes) {
 async function follow(log, problem) {
   let reading = new AbortController();
   document.addEventListener("visibilitychange", () => reading.abort());
-  /** The workload, attempt and phase whose log was last read to its end. */
-  let complete = "";
+  /** The log on the page. Its cursor is empty until a response has begun. */
+  let shown = { attempt: "", cursor: "", isComplete: false, add: show(log) };
   for (let pause = POLL_MS; ; await new Promise((resolve) => setTimeout(resolve, pause))) {
     const title = document.querySelector(".title");
     const { uid, attempt } = title instanceof HTMLElement ? title.dataset : {};
-    const position = `${uid} ${attempt} ${title?.querySelector(".phase")?.textContent}`;
-    if (!attempt) log.replaceChildren();
-    if (!attempt || position === complete || document.hidden) continue;
+    // After a time in the background, a new tail is shorter than all that was missed.
+    if (shown.attempt !== `${uid} ${attempt}` || (reading.signal.aborted && !shown.isComplete && !document.hidden)) {
+      shown = { attempt: `${uid} ${attempt}`, cursor: "", isComplete: false, add: show(log) };
+    }
+    if (!attempt || shown.isComplete || document.hidden) continue;
     reading = new AbortController();
     try {
-      const path = `${log.dataset.path}?attempt=${attempt}&follow=true&tailLines=${LOG_LINES}`;
-      const response = await fetch(path, { signal: reading.signal });
+      const query = `attempt=${attempt}&follow=true&tailLines=${LOG_LINES}&cursor=${shown.cursor}`;
+      const response = await fetch(`${log.dataset.path}?${query}`, { signal: reading.signal });
       problem.textContent = response.ok ? "" : (await response.json()).message;
       // Each refusal is a line in the audit log.
       if (response.status === 401 || response.status === 403) return;
-      if (response.ok && response.body) {
-        await show(log, response.body);
-        complete = position;
+      for await (const frame of response.ok && response.body ? framesOf(response.body) : []) {
+        if (frame.data) shown.add(frame.data);
+        shown.cursor = frame.cursor ?? shown.cursor;
+        shown.isComplete = frame.end ?? false;
+        problem.textContent = frame.waiting ?? frame.error ?? "";
       }
     } catch {
       if (!reading.signal.aborted) problem.textContent = "The connection is lost, so this log may be outdated.";

@@ -1,38 +1,25 @@
 //! `GET /api/jobs/{id}/logs`, and what it shares with the tail. A job's log has those of all its attempts.
 
 use axum::Json;
-use coordinator::handle::{LogFailure, LogQuery};
-use engine::state::{Attempt, Workload};
 use protocol::ids::AttemptNumber;
 use serde_json::{Value, json};
-use tokio::sync::mpsc;
 
 use super::{Address, jobs};
 use crate::Api;
 use crate::errors::ApiError;
+use crate::logs::{AttemptLog, LogRequest, Selected, Unreadable};
 
 /// The most bytes of a log that is sent as one string. The tail has no limit.
 const MAX_BYTES: usize = 8 << 20;
 
-/// Returns the reason for a log that neither continues nor ends.
-pub(super) fn silence() -> LogFailure {
-    LogFailure::Interrupted("its cluster does not respond".into())
+/// Returns the next bytes of a log, unless it neither continues nor ends in time.
+pub(super) async fn next(api: &Api, log: &mut AttemptLog) -> Option<Result<Option<Vec<u8>>, Unreadable>> {
+    tokio::time::timeout(api.settings().timeout, log.next()).await.ok()
 }
 
-pub(super) type Chunks = mpsc::Receiver<Result<Vec<u8>, LogFailure>>;
-
-/// Returns the query for the log of an attempt's driver.
-pub(super) fn query(workload: &Workload, attempt: &Attempt, follow: bool) -> LogQuery {
-    let id = workload.attempt_id(attempt.number);
-    LogQuery {
-        cluster: attempt.cluster.clone(),
-        attempt: id,
-        follow,
-        timestamps: false,
-        worker: None,
-        container: None,
-        events: false,
-    }
+/// Returns the reason for such a log.
+pub(super) fn silence() -> Unreadable {
+    ApiError::Unavailable("its cluster does not respond".into()).into()
 }
 
 /// Turns the bytes of logs into text, as JSON and WebSockets need it.
@@ -82,7 +69,7 @@ impl LogText {
         }
     }
 
-    pub fn lost(&mut self, number: AttemptNumber, why: &LogFailure) -> String {
+    pub fn lost(&mut self, number: AttemptNumber, why: &Unreadable) -> String {
         self.note(&format!("the log of attempt {number} may be incomplete: {why}"))
     }
 }
@@ -126,8 +113,9 @@ pub(super) async fn get(api: Api, address: Address) -> Result<Json<Value>, ApiEr
     let mut text = LogText::default();
     for attempt in &workload.attempts {
         log.add(&text.begin(attempt.number));
-        let mut chunks = api.handle().logs(query(&workload, attempt, false));
-        while let Some(chunk) = next(&api, &mut chunks).await {
+        let selected = Selected::of(&workload, attempt, &LogRequest::default());
+        let mut own = AttemptLog::new(api.clone(), selected, Default::default(), Default::default());
+        while let Some(chunk) = next(&api, &mut own).await.unwrap_or_else(|| Err(silence())).transpose() {
             match chunk {
                 Ok(chunk) => log.add(&text.push(&chunk)),
                 Err(_) if attempt.running_at.is_none() => break,
@@ -140,10 +128,6 @@ pub(super) async fn get(api: Api, address: Address) -> Result<Json<Value>, ApiEr
     }
     log.add(&text.finish());
     Ok(Json(json!({"logs": log.into_text()})))
-}
-
-async fn next(api: &Api, chunks: &mut Chunks) -> Option<Result<Vec<u8>, LogFailure>> {
-    tokio::time::timeout(api.settings().timeout, chunks.recv()).await.unwrap_or_else(|_| Some(Err(silence())))
 }
 
 #[cfg(test)]

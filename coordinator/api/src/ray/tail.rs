@@ -1,26 +1,25 @@
 //! `GET /api/jobs/{id}/logs/tail`: follows a job's log over a WebSocket.
 //!
 //! After a normal close the client reads the status once, and exits with 0 unless that is `FAILED`. So the log ends only
-//! when the workload has ended for good. It is read again from its start whenever it ends or breaks off before its
-//! attempt, and the bytes that were sent are skipped.
+//! when the workload has ended for good. It is opened again whenever it ends or breaks off before its attempt.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::Request;
 use axum::response::Response;
-use coordinator::handle::{Consistency, LogQuery};
+use coordinator::handle::Consistency;
 use engine::lifecycle::Phase;
 use futures_util::stream;
 use protocol::ids::{AttemptNumber, Uid, WorkloadKey};
-use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
-use super::logs::{Chunks, LogText, query, silence};
+use super::logs::{LogText, next, silence};
 use super::{Address, jobs};
 use crate::Api;
 use crate::errors::ApiError;
 use crate::http::websocket::WebSocket;
+use crate::logs::{AttemptLog, LogRequest, Selected};
+use crate::shares::{Resource, Share};
 use crate::workloads::look_up;
 
 /// The time between two looks at a job without an open log.
@@ -38,10 +37,7 @@ pub(super) async fn get(api: Api, address: Address, mut request: Request) -> Res
     let socket = WebSocket::of(&mut request);
     let workload = jobs::find(&api, &address).await?.workload;
     let socket = socket.ok_or_else(|| ApiError::Malformed("this path needs a WebSocket: leave /tail out".into()))?;
-    let permit = Arc::clone(api.tail_permits()).try_acquire_owned().map_err(|_| {
-        let most = api.settings().max_ray_tails;
-        ApiError::Overloaded(format!("this replica already follows {most} logs of Ray jobs: try again later"))
-    })?;
+    let permit = api.take(Resource::RayTails, 1)?;
     let tail = Box::new(Tail {
         api: api.clone(),
         key: workload.key.clone(),
@@ -70,7 +66,7 @@ struct Tail {
     finished: Option<AttemptNumber>,
     reading: Option<Reading>,
     wait: Option<Wait>,
-    _permit: OwnedSemaphorePermit,
+    _permit: Share,
 }
 
 /// A job's time in a phase that has no log.
@@ -84,9 +80,9 @@ struct Wait {
 /// The progress in the log of one attempt.
 struct Reading {
     number: AttemptNumber,
-    /// The bytes that were sent.
-    sent: usize,
-    open: Option<OpenLog>,
+    log: AttemptLog,
+    has_sent: bool,
+    open: Option<Source>,
     /// True if the last read came to the end of the log.
     was_complete: bool,
     /// When the log of the live attempt is read again, and the pause before that.
@@ -95,18 +91,9 @@ struct Reading {
     failing_since: Option<Instant>,
 }
 
-struct OpenLog {
-    chunks: Chunks,
-    source: Source,
-    /// The bytes that were received.
-    position: usize,
-}
-
 /// The attempt whose log comes next.
 struct Source {
-    /// It follows the log unless the attempt has ended.
-    query: LogQuery,
-    has_run: bool,
+    selected: Selected,
     is_connected: bool,
 }
 
@@ -125,15 +112,14 @@ impl Tail {
     }
 
     /// Returns the job's phase and its first attempt that is not finished here. It needs no leader.
-    async fn look(&self) -> Result<(Phase, Option<Source>), Deleted> {
+    async fn look(&mut self) -> Result<(Phase, Option<Source>), Deleted> {
         let uid = self.uid;
         let finished = self.finished;
         loop {
             let found = self.api.look(Consistency::Stale, self.key.clone(), move |view, workload| {
                 let next = workload.attempts.iter().find(|attempt| Some(attempt.number) > finished);
                 let source = next.map(|attempt| Source {
-                    query: query(workload, attempt, attempt.ended_at.is_none() && !workload.phase.is_terminal()),
-                    has_run: attempt.running_at.is_some(),
+                    selected: Selected::of(workload, attempt, &LogRequest { follow: true, ..LogRequest::default() }),
                     is_connected: view.agents.contains_key(&attempt.cluster),
                 });
                 (workload.uid == uid).then_some((workload.phase, source))
@@ -148,23 +134,34 @@ impl Tail {
     /// Opens the next log, or waits for a moment. Returns a message that may be empty, or `None` at the end.
     async fn advance(&mut self) -> Result<Option<String>, Deleted> {
         let source = match self.look().await? {
-            (phase, Some(source)) if source.query.follow && !source.has_run => return Ok(Some(self.wait(phase).await)),
+            (phase, Some(source)) if !source.selected.has_ended && !source.selected.has_run => {
+                return Ok(Some(self.wait(phase).await));
+            }
             (_, Some(source)) => source,
             (phase, None) if phase.is_terminal() => return Ok(Some(self.text.finish()).filter(|rest| !rest.is_empty())),
             (phase, None) => return Ok(Some(self.wait(phase).await)),
         };
         self.wait = None;
-        let number = source.query.attempt.number;
+        let number = source.selected.query.attempt.number;
         let Some(reading) = self.reading.as_mut().filter(|reading| reading.number == number) else {
             let retry = (Instant::now(), POLL_INTERVAL);
-            self.reading =
-                Some(Reading { number, sent: 0, open: None, was_complete: false, retry, failing_since: None });
+            let log = AttemptLog::new(self.api.clone(), source.selected, Default::default(), Default::default());
+            self.reading = Some(Reading {
+                number,
+                log,
+                has_sent: false,
+                open: None,
+                was_complete: false,
+                retry,
+                failing_since: None,
+            });
             return Ok(Some(self.text.begin(number)));
         };
-        if source.query.follow && Instant::now() < reading.retry.0 {
+        if !source.selected.has_ended && Instant::now() < reading.retry.0 {
             sleep(POLL_INTERVAL).await;
         } else {
-            reading.open = Some(OpenLog { chunks: self.api.handle().logs(source.query.clone()), source, position: 0 });
+            reading.log.reopen(source.selected.clone());
+            reading.open = Some(source);
         }
         Ok(Some(String::new()))
     }
@@ -186,49 +183,49 @@ impl Tail {
     }
 
     /// Reads from an open log. Returns a message that may be empty.
-    async fn read(&mut self, mut open: OpenLog) -> Result<String, Deleted> {
-        let received = match timeout(self.api.settings().timeout, open.chunks.recv()).await {
-            Ok(received) => received,
+    async fn read(&mut self, source: Source) -> Result<String, Deleted> {
+        let Some(reading) = &mut self.reading else { return Ok(String::new()) };
+        let received = match next(&self.api, &mut reading.log).await {
+            Some(received) => received,
             // A job may be silent for hours, but the log of a cluster that is lost would be so for ever.
-            Err(_) if open.source.query.follow && self.is_live(&open.source).await? => Some(Ok(vec![])),
-            Err(_) => Some(Err(silence())),
+            None if !source.selected.has_ended && self.is_live(&source).await? => Ok(Some(vec![])),
+            None => Err(silence()),
         };
         let Some(reading) = &mut self.reading else { return Ok(String::new()) };
         let failure = match received {
-            Some(Ok(chunk)) => {
-                let new = chunk.get(reading.sent.saturating_sub(open.position)..).unwrap_or_default();
-                open.position += chunk.len();
-                reading.sent += new.len();
-                reading.open = Some(open);
+            Ok(Some(new)) => {
+                reading.open = Some(source);
                 if !new.is_empty() {
+                    reading.has_sent = true;
+                    reading.was_complete = false;
                     reading.retry.1 = POLL_INTERVAL;
                     reading.failing_since = None;
                 }
-                return Ok(self.text.push(new));
+                return Ok(self.text.push(&new));
             }
-            Some(Err(why)) => Some(why),
-            None => None,
+            Ok(None) => None,
+            Err(why) => Some(why),
         };
-        let Source { query, has_run, is_connected } = open.source;
-        if query.follow {
+        let Source { selected, is_connected } = source;
+        if !selected.has_ended {
             // A log that is gone with its pods says nothing about the read before.
-            reading.was_complete = failure.is_none() || (reading.was_complete && open.position == 0);
+            reading.was_complete |= failure.is_none();
             reading.retry = (Instant::now() + reading.retry.1, (2 * reading.retry.1).min(MAX_PAUSE));
             return Ok(String::new());
         }
         let limit = self.api.settings().timeout;
         let patience = if is_connected { POLL_INTERVAL } else { RECONNECT_PATIENCE * limit };
-        let failure = failure.filter(|_| has_run || reading.sent > 0);
+        let failure = failure.filter(|_| selected.has_run || reading.has_sent);
         if failure.is_some() && reading.failing_since.get_or_insert_with(Instant::now).elapsed() < patience {
             sleep(POLL_INTERVAL).await;
             return Ok(String::new());
         }
         self.finished = Some(reading.number);
         let failure = failure.filter(|_| !(reading.was_complete && is_connected));
-        Ok(failure.map(|why| self.text.lost(query.attempt.number, &why)).unwrap_or_default())
+        Ok(failure.map(|why| self.text.lost(selected.query.attempt.number, &why)).unwrap_or_default())
     }
 
-    async fn is_live(&self, source: &Source) -> Result<bool, Deleted> {
-        Ok(self.look().await?.1.is_some_and(|now| now.query == source.query))
+    async fn is_live(&mut self, source: &Source) -> Result<bool, Deleted> {
+        Ok(self.look().await?.1.is_some_and(|now| now.selected.query == source.selected.query))
     }
 }

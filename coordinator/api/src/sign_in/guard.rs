@@ -22,7 +22,7 @@ use super::credentials::{Credential, has_stored_token};
 use super::hub::HubScope;
 use super::session::{Session, needs_no_state};
 use super::snapshot::Snapshot;
-use super::{Gate, lock, web};
+use super::{Gate, lock, transfers, web};
 use crate::Api;
 use crate::errors::{ApiError, Refused};
 use crate::routes::{Needs, Route};
@@ -67,7 +67,9 @@ pub(crate) async fn run(api: &Api, gate: &Arc<Gate>, request: Request, next: Nex
             Ok(Some(session)) => {
                 parts.extensions.insert(session.clone());
                 entry.begin(&session);
-                let response = next.run(Request::from_parts(parts, metered(body, &session, false))).await;
+                let length = body.size_hint().exact();
+                let request = Request::from_parts(parts, metered(body, &session, false));
+                let response = transfers::run(&api.of_session(session.clone()), length, request, next).await;
                 if response.status().is_success() && route.is_some_and(changes_rights) {
                     // The user's next request must see the change. Otherwise it arrives with the next copy.
                     let _ = gate.snapshots.confirm(api).await;
@@ -119,7 +121,14 @@ impl Gate {
         entry.set_user(&credential.caller);
         tracing::Span::current().record("user", credential.caller.user.name.as_str());
         *lacks_groups = credential.lacks_groups;
-        let permit = self.permit(credential.caller.account(), entry)?;
+        let account = credential.caller.account();
+        let permit = match route.as_ref().is_some_and(|(route, _)| route.stops_work()) {
+            // A second allowance lets users stop the very jobs whose logs or scripts use up their first.
+            true => {
+                self.limiter.admit(account, Instant::now()).or_else(|_| self.permit(&format!("{account} "), entry))?
+            }
+            false => self.permit(account, entry)?,
+        };
         // Its sender expects fewer rights than its own, as Flux does for a tenant's repository.
         if request.headers.contains_key("impersonate-user") {
             return Err(ApiError::Forbidden("impersonation is not supported: use that user's own token".into()));

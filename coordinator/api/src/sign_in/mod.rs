@@ -10,6 +10,7 @@ mod redact;
 mod session;
 mod snapshot;
 pub(crate) mod tokens;
+mod transfers;
 pub(crate) mod web;
 
 use std::collections::{BTreeSet, HashMap, HashSet};

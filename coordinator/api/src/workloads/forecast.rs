@@ -8,22 +8,18 @@ use engine::capacity::Capacity;
 use engine::plan::PlannerMemory;
 use protocol::ids::UnixMs;
 use serde::Deserialize;
-use tokio::sync::Semaphore;
 
 use crate::Api;
 use crate::body::RequestBody;
 use crate::errors::ApiError;
 use crate::params::Params;
+use crate::shares::Work;
 use crate::sign_in::Veil;
 use crate::workloads::{key, no_workload};
 use coordinator::handle::Consistency;
 
-/// The number of simulations that may run at the same time.
-const MAX_CONCURRENT: usize = 2;
 /// The maximum number of edits in a request.
 const MAX_EDITS: usize = 256;
-
-static SIMULATIONS: Semaphore = Semaphore::const_new(MAX_CONCURRENT);
 
 /// The body of `POST /whatif`.
 #[derive(Debug, Deserialize)]
@@ -84,13 +80,11 @@ pub(crate) async fn simulate<T: Send + 'static>(
     consistency: Consistency,
     simulation: impl FnOnce(engine::State, Capacity, PlannerMemory, UnixMs) -> T + Send + 'static,
 ) -> Result<T, ApiError> {
-    let shutting_down = || ApiError::Unavailable("this coordinator is shutting down".into());
-    let permit = tokio::time::timeout(api.settings().timeout, SIMULATIONS.acquire()).await;
-    let permit = permit.map_err(|_| ApiError::Overloaded("too many forecasts are being computed: try again".into()))?;
-    let _permit = permit.map_err(|_| shutting_down())?;
+    let turn = tokio::time::timeout(api.settings().timeout, api.turn(Work::Forecast)).await;
+    let turn = turn.map_err(|_| ApiError::Overloaded("too many forecasts are being computed: try again".into()))??;
     let copy = api
         .read(consistency, |view| (view.state.clone(), view.capacity.clone(), view.memory.clone(), view.now))
         .await?;
     let (state, capacity, memory, now) = copy;
-    crate::http::offload::spawn(move || simulation(state, capacity, memory, now)).await.map_err(|_| shutting_down())
+    crate::http::offload::run_blocking(turn, move || simulation(state, capacity, memory, now)).await
 }

@@ -1,7 +1,6 @@
 //! Upgrades an HTTP connection to a stream of bytes, which the agent of a workload's cluster forwards into the attempt.
 //! Dashboards, commands and forwarded ports all use it.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::Request;
@@ -17,29 +16,17 @@ use protocol::control::PageRequest;
 use protocol::ids::{AttemptId, ClusterName, WorkloadKey};
 use protocol::quic::relay;
 use protocol::tunnel::{Service, Target};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tracing::Instrument;
 
 use crate::Api;
 use crate::errors::ApiError;
+use crate::shares::{Resource, Share};
 
-/// The maximum number of tunnels through this replica. Each needs some memory while one of its ends does not read.
-const MAX_CONNECTIONS: usize = 256;
 /// The time that the agent has to respond.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(8);
 /// The time that the far end may be silent after the client has closed its side. The agent knows better; this applies if
 /// it does not close the connection.
 const LINGER: Duration = Duration::from_secs(60);
-
-/// Permits for tunnels, one for each.
-#[derive(Clone)]
-pub struct TunnelPermits(Arc<Semaphore>);
-
-impl Default for TunnelPermits {
-    fn default() -> Self {
-        Self(Arc::new(Semaphore::new(MAX_CONNECTIONS)))
-    }
-}
 
 /// The running attempt of a workload.
 pub(crate) struct Destination {
@@ -87,14 +74,11 @@ impl Destination {
     /// Opens a tunnel to a target, or to the dashboard.
     pub async fn open(self, api: &Api, target: Option<Target>) -> Result<Tunnel, ApiError> {
         let Self { key, cluster, attempt, noun } = self;
-        let permit = api.tunnel_permits().0.clone().try_acquire_owned().map_err(|_| {
-            ApiError::Overloaded(format!(
-                "this replica already forwards {MAX_CONNECTIONS} connections into jobs, the most that it allows: try again later"
-            ))
-        })?;
+        let permit = api.take(Resource::Tunnels, 1)?;
         let is_stream = matches!(target, Some(Target { service: Service::Stream(_), .. }));
         let has_target = target.is_some();
-        let opening = api.handle().tunnel(cluster.clone(), PageRequest { attempt, target });
+        let is_of_admin = api.is_of_admin();
+        let opening = api.handle().tunnel(cluster.clone(), PageRequest { attempt, target, is_of_admin });
         let too_late = format!("its agent did not respond within {} s", OPEN_TIMEOUT.as_secs());
         let opened = tokio::time::timeout(OPEN_TIMEOUT, opening).await.unwrap_or(Err(PageError::Unanswered(too_late)));
         let connection = opened.map_err(|why| {
@@ -120,7 +104,7 @@ impl Destination {
 pub(crate) struct Tunnel {
     pub connection: PageConnection,
     attempt: AttemptId,
-    permit: OwnedSemaphorePermit,
+    permit: Share,
 }
 
 /// A request that upgrades its connection.

@@ -240,7 +240,7 @@ async fn serve(
                 switches.reads.push(cpu_time(ClockId::ThreadCPUTime) - began);
                 kept = plan.filter(|_| switches.keeps_plan);
             }
-            Request::Logs { question, chunks } => {
+            Request::Logs { question, chunks, .. } => {
                 let is_gone = switches.pods_are_gone && question.worker.is_some();
                 let log = match question.container {
                     _ if is_gone => vec![Err(LogFailure::NoWorkerLog)],

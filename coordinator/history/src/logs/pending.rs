@@ -7,6 +7,7 @@ use engine::state::{Attempt, Workload};
 use protocol::control::{AttemptState, GroupPlacement};
 use protocol::ids::{AttemptId, ClusterName, Namespace};
 use protocol::log_excerpt::{Excerpt, MAX_WORKERS, has_worker_logs};
+use protocol::log_position::LogHints;
 use protocol::workload::is_fixed;
 use tokio::time::Instant;
 
@@ -87,7 +88,8 @@ impl Pending {
     }
 
     async fn read(&mut self, handle: &Handle, part: Part) -> Result<Option<Vec<u8>>, CollectError> {
-        let mut chunks = handle.logs(LogQuery {
+        let max_bytes = if part == Part::Main { MAX_MAIN_BYTES } else { MAX_PART_BYTES };
+        let query = LogQuery {
             cluster: self.cluster.clone(),
             attempt: self.attempt,
             follow: false,
@@ -95,8 +97,8 @@ impl Pending {
             worker: if let Part::Worker(number) = part { Some(number) } else { None },
             container: None,
             events: part == Part::Events,
-        });
-        let max_bytes = if part == Part::Main { MAX_MAIN_BYTES } else { MAX_PART_BYTES };
+        };
+        let mut chunks = handle.logs_with(query, LogHints { excerpt: Some(max_bytes as u64), ..LogHints::default() });
         let mut excerpt = Excerpt::new(max_bytes / 4, max_bytes / 4 * 3);
         let mut log = vec![];
         while let Some(chunk) = chunks.recv().await {

@@ -145,11 +145,11 @@ impl TestSession {
         let answered = async {
             let (mut send, mut receive) = self.agent.accept_bi().await.unwrap();
             let opening = read_frame::<Opening>(&mut receive).await.unwrap().unwrap();
-            assert_eq!(opening, Opening::Page(PageRequest { attempt: attempt(), target: None }));
+            assert_eq!(opening, Opening::Page(PageRequest { attempt: attempt(), target: None, is_of_admin: false }));
             write_frame(&mut send, &answer).await.unwrap();
             (send, receive)
         };
-        let opened = open_page(self.link.clone(), PageRequest { attempt: attempt(), target: None });
+        let opened = open_page(self.link.clone(), PageRequest { attempt: attempt(), target: None, is_of_admin: false });
         let both = tokio::time::timeout(SOON, async { tokio::join!(opened, answered) }).await;
         let (opened, (send, receive)) = both.expect("the link stands still");
         (opened, send, receive)
@@ -241,7 +241,8 @@ async fn agent_refusal_differs_from_absence() {
     let test_session = TestSession::new().await;
     let (page, ..) = test_session.page(PageAnswer::Refused { reason: "it is not up".into() }).await;
     assert_eq!(page.err(), Some(PageError::Refused("it is not up".into())));
-    let gone = open_page(test_session.link.clone(), PageRequest { attempt: attempt(), target: None });
+    let gone =
+        open_page(test_session.link.clone(), PageRequest { attempt: attempt(), target: None, is_of_admin: false });
     let (gone, ()) = tokio::join!(gone, async { test_session.agent.close(0u32.into(), b"gone") });
     assert!(matches!(gone.err(), Some(PageError::Unanswered(_))));
 }

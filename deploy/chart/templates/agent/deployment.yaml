@@ -74,6 +74,8 @@ spec:
             {{- toYaml . | nindent 12 }}
             {{- end }}
           env:
+            - name: TIDEWATER_AGENT_MAX_LOGS
+              value: {{ include "tidewater.agent.maxLogs" $role.logsSizeLimit }}
             - name: CLUSTER
               valueFrom:
                 configMapKeyRef:
@@ -139,7 +141,7 @@ spec:
             {{- toYaml . | nindent 12 }}
             {{- end }}
       volumes:
-        # Logs of ended attempts that this replica managed, and its name, with which it regains the
+        # Logs of the attempts that this replica managed, cached code, and its name, with which it regains the
         # Lease sooner after a restart.
         - name: data
           emptyDir:

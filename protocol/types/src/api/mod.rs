@@ -5,6 +5,7 @@ pub mod dashboard;
 mod forecast;
 pub mod history;
 pub mod host;
+mod log_frame;
 mod metadata;
 mod node_groups;
 mod nodes;
@@ -31,6 +32,7 @@ use crate::workload::{Framework, WorkloadSpec};
 
 pub use audit::AuditEvent;
 pub use forecast::{Ended, Forecast};
+pub use log_frame::{LOG_FRAMES, LogFrame};
 pub use metadata::{ClientMetadata, MAX_METADATA, Metadata};
 pub use node_groups::NodeGroupStatus;
 pub use nodes::{FleetNode, NodeCondition, NodeConditionKind};
@@ -258,6 +260,9 @@ pub struct ClusterStatus {
     /// What to do, if it lacks the admission policies that confine jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy_warning: Option<String>,
+    /// What follows and what to do, if its agent's disk is nearly full.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_warning: Option<String>,
     /// The cordon, if somebody set one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cordon: Option<CordonStatus>,

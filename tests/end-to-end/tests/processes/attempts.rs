@@ -10,6 +10,7 @@ use serde_json::Value;
 use super::api::{phase, text};
 use super::environment::{SmallDisk, TIMEOUT, TestEnvironment, is_running, signal, wait_for};
 use super::federation::{CLUSTERS, Federation};
+use super::laptop::Laptop;
 use super::ledger::Ledger;
 use crate::TestResult;
 
@@ -265,38 +266,51 @@ pub fn two_agents_of_one_cluster(test_env: &TestEnvironment) -> anyhow::Result<T
     Ok(TestResult::Passed)
 }
 
-/// A workload fills its agent's disk. Attempts that end meanwhile are reported once there is space
-/// again, and those that couldn't start are tried again. Nothing is lost or runs twice.
+/// No log fills the agent's disk. While a file does, attempts still end and can be stopped, new ones wait, and the disk is
+/// reported. Nothing is lost or runs twice.
 // Covers: fault 9.
 pub fn full_disk(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     let ledger = Ledger::new(test_env);
     let mut federation = Federation::prepare(test_env, 1)?;
-    let Some(disk) = SmallDisk::mount(federation.agent_dir(0), 4096)? else {
+    let Some(disk) = SmallDisk::mount(federation.agent_dir(0), 16 * 1024)? else {
         return Ok(TestResult::Unsupported("a small file system can't be mounted here".into()));
     };
     federation.start_coordinator(1)?;
     federation.start_agent(0)?;
     federation.until_cluster(CLUSTERS[0], "Ready")?;
-    federation.api.submit(&ledger.workload("before", 1, 60))?;
-    wait_for("the first", TIMEOUT, || Ok((ledger.count("start", "before") == 1).then_some(())))?;
-    let mut filler = ledger.workload("filler", 1, 0);
-    filler["spec"]["batch"]["command"] = serde_json::json!(["sh", "-c", "head -c 20000000 /dev/zero; exec sleep 600"]);
-    federation.api.submit(&filler)?;
+    let laptop = Laptop::of(test_env, federation.api.places());
+    laptop.run(
+        r#"
+        submit --name loud -- sh -c 'head -c 50000000 /dev/zero; echo; echo done; exec sleep 600'
+        submit --name before --env DIR="$PWD" -- sh -ec 'echo up; until [ -e "$DIR/full" ]; do sleep 0.1; done; seq 5000; echo ran >>"$DIR/runs"'
+        eventually prints done tidewater logs loud --tail 1
+        eventually prints up tidewater logs before
+        "#,
+    )?;
+    ensure!(disk.free_bytes()? > 8 << 20, "a log has filled the disk");
+    let filler = disk.place().join("filler");
+    // Each file that is replaced frees a block, which a job that goes on writing would take.
+    let mut filling =
+        laptop.start(&format!("exec 3>{}; while :; do cat /dev/zero >&3 || sleep 0.01; done", filler.display()))?;
     wait_for("a full disk", TIMEOUT, || Ok((disk.free_bytes()? == 0).then_some(())))?;
+    laptop.run(
+        r#"
+        touch full
+        tidewater wait before --timeout 100s
+        same "$(cat runs)" ran
+        has "$(tidewater logs before)" 'not kept'
+        tidewater cancel loud
+        fails 1 cancelled tidewater wait loud
+        for command in clusters doctor; do eventually prints "north's agent is full" tidewater $command; done
+        has "$(curl -sf --noproxy '*' "$TIDEWATER_SERVER/metrics")" 'tidewater_cluster_agent_disk_full{member_cluster="north"} 1'
+        "#,
+    )?;
     federation.api.submit(&ledger.workload("after", 1, 1))?;
-    wait_for("the end of the first", TIMEOUT, || Ok((ledger.count("end", "before") == 1).then_some(())))?;
-    // Enough time for errors that occur immediately.
-    std::thread::sleep(Duration::from_secs(3));
-
-    let logs = std::fs::read_dir(disk.place().join("attempts"))?.flatten();
-    let logs: Vec<_> = logs.map(|entry| entry.path().join("logs/ranks-0.log")).filter(|log| log.exists()).collect();
-    ensure!(!logs.is_empty(), "no log to empty");
-    logs.iter().try_for_each(|log| std::fs::File::create(log).map(drop))?;
-    let before = federation.api.until("before", &["Succeeded"], TIMEOUT)?;
-    ensure!(attempts(&before).len() == 1, "its guard waits for room to say how it ended: {}", before["status"]);
-    federation.api.until("after", &["Succeeded"], TIMEOUT)?;
-    federation.api.cancel("filler")?;
-    federation.api.until("filler", &["Cancelled"], TIMEOUT)?;
+    laptop.run("eventually prints cordoned tidewater why after")?;
+    filling.kill();
+    std::fs::remove_file(filler)?;
+    let after = federation.api.until("after", &["Succeeded"], TIMEOUT)?;
+    ensure!(attempts(&after).len() == 1, "it was placed on a full disk: {}", after["status"]);
     ledger.check(&federation.api.workloads()?)?;
     test_env.until_only(&federation.pids(), Duration::from_secs(30))?;
     federation.stop()?;

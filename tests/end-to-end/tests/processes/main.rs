@@ -81,6 +81,7 @@ mod shares;
 mod sign_in;
 mod takeover;
 mod task_pages;
+mod tenants;
 mod tokens;
 mod torch;
 mod upgrades;

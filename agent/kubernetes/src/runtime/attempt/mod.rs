@@ -13,7 +13,6 @@ mod job_progress;
 mod launch;
 mod layout;
 mod lineage;
-mod log_copy;
 mod name;
 mod namespace;
 mod nodes;
@@ -42,6 +41,7 @@ use token_secrets::TokenSecrets;
 use tokio::sync::watch;
 
 use super::departed::DepartedPod;
+use super::logs::Copier;
 use super::records::launch_context::LaunchContext;
 use super::records::{AttemptRecord, Launch, Outcome};
 use super::verdict::Verdict;
@@ -103,8 +103,9 @@ pub(super) async fn run(context: AttemptContext, origin: Origin) {
     if origin.order().is_some_and(|order| order.spec.features().resource_claims || order.spec.is_serving()) {
         context.note_own_claims();
     }
+    let mut copier = Box::new(Copier::new(&context.shared, context.attempt));
     let ending = match origin {
-        Origin::Ordered(launch) => Box::pin(live(&context, Start::Launch(&launch))).await,
+        Origin::Ordered(launch) => Box::pin(live(&context, Start::Launch(&launch), &mut copier)).await,
         Origin::Recorded(record, missing_pods) => {
             let launch_context = record.launch_context();
             context.note_take_over();
@@ -114,7 +115,9 @@ pub(super) async fn run(context: AttemptContext, origin: Origin) {
             confirm::add_vanished(&context, missing_pods).await;
             match (record.outcome, record.order) {
                 (Some(outcome), _) => Ending { outcome, grace_ms: END_GRACE_MS },
-                (None, Some(order)) => Box::pin(live(&context, Start::TakeOver(&order, launch_context))).await,
+                (None, Some(order)) => {
+                    Box::pin(live(&context, Start::TakeOver(&order, launch_context), &mut copier)).await
+                }
                 (None, None) => stopped_before_launch(&context),
             }
         }
@@ -123,7 +126,7 @@ pub(super) async fn run(context: AttemptContext, origin: Origin) {
     // The outcome is recorded first, because it follows from the objects that are deleted next.
     let outcome = end::record_outcome(&context, &ending.outcome).await;
     let mut was_killed = false;
-    let cleanup = async { was_killed = Box::pin(clean_up(&context, &scope, &outcome, ending.grace_ms)).await };
+    let cleanup = async { was_killed = Box::pin(clean_up(&context, &scope, &outcome, ending.grace_ms, *copier)).await };
     let state = Box::pin(inquiry::alongside(&context, outcome.clone(), cleanup)).await;
     context.report(job_progress::conclude(&context, if was_killed { AttemptState::killed() } else { state })).await;
     context.shared.seen.forget(context.attempt);
@@ -131,10 +134,16 @@ pub(super) async fn run(context: AttemptContext, origin: Origin) {
 }
 
 /// Returns once nothing of an attempt is left. True if it was stopped, and outlasted its grace period.
-async fn clean_up(context: &AttemptContext, scope: &ObjectScope, outcome: &Outcome, mut grace_ms: u64) -> bool {
+async fn clean_up(
+    context: &AttemptContext,
+    scope: &ObjectScope,
+    outcome: &Outcome,
+    mut grace_ms: u64,
+    copier: Copier,
+) -> bool {
     let is_stopped = outcome.state == AttemptState::Stopped;
     let saves = is_stopped || NodeIncident::of(&outcome.state).is_some() || outcome.was_stuck;
-    let mut copy_logs = pin!(log_copy::copy_logs(context, scope.namespace.as_deref(), !saves));
+    let mut copy_logs = pin!(copier.finish(scope.namespace.as_deref(), !saves));
     let mut members = BTreeSet::new();
     match saves.then(|| context.shared.records.get(context.attempt)?.order).flatten() {
         Some(order) => {
@@ -178,7 +187,7 @@ fn stopped_before_launch(context: &AttemptContext) -> Ending {
 }
 
 /// Carries out an attempt until it ends by itself or is stopped.
-async fn live(context: &AttemptContext, start: Start<'_>) -> Ending {
+async fn live(context: &AttemptContext, start: Start<'_>, copier: &mut Copier) -> Ending {
     let mut stop = context.handle.stop.subscribe();
     let stopped = async {
         let grace_ms = stop_ordered(&mut stop).await;
@@ -191,6 +200,7 @@ async fn live(context: &AttemptContext, start: Start<'_>) -> Ending {
         biased;
         grace_ms = stopped => (AttemptState::Stopped.into(), grace_ms),
         verdict = launch_and_follow(context, start) => (verdict, END_GRACE_MS),
+        never = copier.follow() => match never {},
     };
     if state != AttemptState::Succeeded {
         confirm::find_vanished(context).await;

@@ -12,9 +12,9 @@ use tokio_tungstenite::tungstenite::handshake::client::generate_key;
 
 use super::super::api_client::ApiClient;
 use super::super::labels::attempt_selector;
+use super::super::logs::pods_of_worker;
 use super::super::pods::{main_container, name_of, phase};
 use super::super::shared::Shared;
-use super::super::worker_pods::pods_of_worker;
 use super::{LINGER, PodPort};
 
 /// The name of the only container in the coordinator's view of a member.

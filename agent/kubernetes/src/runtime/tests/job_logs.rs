@@ -75,7 +75,7 @@ impl RunningJob {
     }
 }
 
-async fn rest_of(mut log: KubernetesLog) -> String {
+pub(super) async fn rest_of(mut log: KubernetesLog) -> String {
     let mut text = vec![];
     while let Some(chunk) = tokio::time::timeout(Duration::from_secs(60), log.next()).await.unwrap() {
         text.extend(chunk.unwrap());

@@ -11,6 +11,7 @@ mod job_logs;
 mod late_waits;
 mod lost_nodes;
 mod namespaces;
+mod pod_logs;
 mod records;
 mod run_policy;
 mod size;

@@ -32,6 +32,8 @@ pub(super) fn gauges(view: &View<'_>, overview: &Overview, names: &Names) -> Gau
     let mut nodes = Gauge::new("cluster_nodes", "Nodes by state");
     let mut gpus = Gauge::new("cluster_gpus", "GPUs by state");
     let mut idle = Gauge::new("cluster_idle_gpus", "GPUs that are held and measured to be idle");
+    let mut disks =
+        Gauge::new("cluster_agent_disk_full", "1 if the agent's disk is full or nearly full, and otherwise 0");
     for (name, cluster) in &view.state.clusters {
         let labels = names.clusters.labels(name);
         let current = ClusterPhase::of(view, cluster);
@@ -41,6 +43,7 @@ pub(super) fn gauges(view: &View<'_>, overview: &Overview, names: &Names) -> Gau
         if let Some(age_ms) = supply::age_ms(view.capacity.clusters.get(name)) {
             ages.raise_to(labels.clone(), from_milli(age_ms));
         }
+        disks.raise_to(labels.clone(), f64::from(!crate::objects::disk_state(view, name).has_room()));
         let counted = count_nodes(view, cluster);
         for (sku, supply) in supply::by_sku(view, cluster) {
             let labels = names.models.labels(&(name.clone(), sku.clone()));
@@ -57,7 +60,7 @@ pub(super) fn gauges(view: &View<'_>, overview: &Overview, names: &Names) -> Gau
             idle.add(labels.clone(), from_milli(allocations.map(|allocation| allocation.idle.of(&model)).sum()));
         }
     }
-    Gauges(vec![phases, ages, nodes, gpus, idle])
+    Gauges(vec![phases, ages, nodes, gpus, idle, disks])
 }
 
 /// Counts a cluster's nodes by model and state.

@@ -4,6 +4,7 @@
 pub mod code;
 pub mod daily;
 pub mod enter;
+pub mod logs;
 pub mod pods;
 pub mod python;
 
@@ -25,6 +26,8 @@ has() { [[ $1 == *"$2"* ]] || { echo "\"$2\" is missing in \"$1\"" >&2; return 1
 fails() { local said code=0; said=$("${@:3}" 2>&1) || code=$?; has "$said" "$2" && same "$code" "$1"; }
 eventually() { local end=$((SECONDS + 90)); until "$@"; do [ $SECONDS -lt $end ] || return 1; sleep 0.2; done; }
 prints() { [[ $("${@:2}" 2>&1) == *"$1"* ]]; }
+# as_user NAME ARGUMENTS... uses the token in NAME.token
+as_user() { TIDEWATER_TOKEN=$(cat "$1.token") tidewater "${@:2}"; }
 submit() { tidewater submit --env "$MARKED" "$@"; }
 "#;
 

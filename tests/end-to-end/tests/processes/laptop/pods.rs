@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::json;
 use testbed::{Component, ControlPlane, Image, Images, NodeSettings, Settings, Tool, drivers_may_make_executors, node};
 
-use super::{Laptop, enter, python};
+use super::{Laptop, enter, logs, python};
 use crate::TestResult;
 use crate::environment::TestEnvironment;
 use crate::fenced;
@@ -71,8 +71,14 @@ pub fn get_code_and_commands(test_env: &TestEnvironment) -> anyhow::Result<TestR
         .with("CLUSTER", Vec::from_iter(cluster.map(|word| word.to_string_lossy())).join(" "))
         .with_kubectl(&stage.user.command(&[]))
         .with("IMAGE", Image::Batch.reference())
+        .with("LOGS", stage.federation.data_dir(1).join("logs").display())
         .with("PORT", 8000);
-    [START, enter::INSIDE, AFTERWARDS].into_iter().try_for_each(|script| laptop.run(script).map(drop))?;
+    // These jobs mostly sleep, so they share the cluster.
+    let follower = laptop.start(logs::BEGIN_IN_PODS)?;
+    [START, enter::INSIDE, AFTERWARDS, logs::END_IN_PODS]
+        .into_iter()
+        .try_for_each(|script| laptop.run(script).map(drop))?;
+    laptop.finish(follower)?;
     stage.end()
 }
 

@@ -1,0 +1,132 @@
+//! The runs of containers that make up an attempt's logs.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::{ContainerState, Pod};
+use protocol::control::{GroupPlacement, LaunchOrder};
+use protocol::log_excerpt::has_worker_logs;
+use serde::{Deserialize, Serialize};
+
+use super::super::labels::ROLE;
+use super::super::pods::{containers, has_ended, has_started, main_container, name_of, phase};
+use super::job_workers::JobWorkers;
+use super::selection::{MemberPod, label, members_by_name, program_pods, workers};
+
+/// One run of a container.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Source {
+    pub namespace: String,
+    pub pod: String,
+    pub uid: String,
+    pub container: String,
+    pub restarts: i32,
+    /// When it started, to the second.
+    pub started_ns: Option<u64>,
+    /// The name of its member.
+    pub member: String,
+    pub worker: Option<u32>,
+    /// True if it is a part of the program's log.
+    pub is_in_main: bool,
+    /// True if lines of that log begin with the name of their member.
+    pub is_named: bool,
+    /// True for Ray's submitter. One that replaces another prints the whole log again.
+    pub is_submitter: bool,
+    #[serde(skip)]
+    pub stage: Stage,
+}
+
+/// How far a run has got.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Stage {
+    Waiting,
+    Running,
+    #[default]
+    Ended,
+    /// Its pod has succeeded.
+    Succeeded,
+    /// The container has been started again since.
+    Previous,
+}
+
+impl Source {
+    /// Returns the name of its copy. Pods of a StatefulSet have the names of their predecessors.
+    pub fn name(&self) -> String {
+        format!("{:.100}.{:.8}.{}", self.pod, self.uid, self.restarts)
+    }
+}
+
+/// Returns the runs of a container whose logs a kubelet has: the latest, and the one before it. The default is the main
+/// container.
+pub(super) fn runs(pod: &Pod, container: Option<&str>) -> Vec<Source> {
+    let first = || pod.status.as_ref()?.container_statuses.as_ref()?.first();
+    let name = container.or(main_container(pod)).or_else(|| Some(&first()?.name));
+    let status = containers(pod).find(|status| Some(status.name.as_str()) == name);
+    let run = |restarts, stage, state: Option<&ContainerState>| Source {
+        namespace: pod.metadata.namespace.clone().unwrap_or_default(),
+        pod: name_of(pod).to_owned(),
+        uid: pod.metadata.uid.clone().unwrap_or_default(),
+        container: name.unwrap_or_default().to_owned(),
+        restarts,
+        started_ns: state.and_then(start_ns),
+        stage,
+        ..Source::default()
+    };
+    let Some(status) = status else { return vec![run(0, Stage::Waiting, None)] };
+    let earlier = status.last_state.as_ref().filter(|state| state.terminated.is_some());
+    let is_running = status.state.as_ref().is_some_and(|state| state.running.is_some()) && !has_ended(pod);
+    let stage = match phase(pod) {
+        "Succeeded" => Stage::Succeeded,
+        _ if is_running => Stage::Running,
+        _ => Stage::Ended,
+    };
+    let latest = run(status.restart_count, stage, status.state.as_ref());
+    match (has_started(status), earlier) {
+        (false, None) => vec![run(0, Stage::Waiting, None)],
+        (false, Some(_)) => vec![run(status.restart_count, Stage::Ended, earlier)],
+        (true, Some(_)) if status.restart_count > 0 => {
+            vec![run(status.restart_count - 1, Stage::Previous, earlier), latest]
+        }
+        (true, _) => vec![latest],
+    }
+}
+
+fn start_ns(state: &ContainerState) -> Option<u64> {
+    let of_running = state.running.as_ref().and_then(|running| running.started_at.as_ref());
+    let time = of_running.or_else(|| state.terminated.as_ref()?.started_at.as_ref())?;
+    time.0.as_nanosecond().try_into().ok()
+}
+
+/// Returns the runs of the main containers among an attempt's pods. Those of one member are in the order of their age.
+pub(super) fn of_pods(order: Option<&LaunchOrder>, pods: Vec<Pod>) -> Vec<Source> {
+    let of_member = |member: &MemberPod, worker, is_in_main, is_named| {
+        let is_submitter = label(&member.pod, ROLE).is_some();
+        let own = |run| Source { member: member.name.clone(), worker, is_in_main, is_named, is_submitter, ..run };
+        Vec::from_iter(runs(&member.pod, None).into_iter().map(own))
+    };
+    if let Some(job) = order.and_then(JobWorkers::of) {
+        let of_pod = |(worker, pod)| of_member(&job.member(worker, pod), Some(worker as u32), true, job.count > 1);
+        return job.select(pods, None).into_iter().flat_map(of_pod).collect();
+    }
+    let numbered = order.map(|order| workers(pods.clone(), order)).unwrap_or_default();
+    let mut others: BTreeMap<String, (u32, MemberPod)> =
+        numbered.into_iter().map(|(number, member)| (name_of(&member.pod).to_owned(), (number, member))).collect();
+    let defined = order.filter(|order| order.spec.defined_kind().is_some());
+    let main = match defined {
+        Some(order) => members_by_name(pods, &order.placement),
+        None => program_pods(pods),
+    };
+    // Some pods may not exist yet.
+    let merged = order.filter(|order| defined.is_some() || !has_worker_logs(&order.spec));
+    let planned: u32 = merged.iter().flat_map(|order| &order.placement).map(GroupPlacement::members).sum();
+    let is_named = main.len() > 1 || planned > 1;
+    let mut sources = vec![];
+    for member in &main {
+        let worker = others.remove(name_of(&member.pod)).map(|(number, _)| number);
+        sources.extend(of_member(member, worker, true, is_named));
+    }
+    let mut others = Vec::from_iter(others.into_values());
+    others.sort_by_key(|(number, _)| *number);
+    sources.extend(others.iter().flat_map(|(number, member)| of_member(member, Some(*number), false, false)));
+    sources
+}

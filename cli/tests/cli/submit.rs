@@ -183,6 +183,10 @@ fn story(last: &'static str) -> Fake {
         (_, "/logs/default/w") => match (request.asked("fromAttempt"), request.asked("cursor")) {
             (Some("1"), Some("")) => Answer::Frames(0, vec!["one\n", "two\nth"], json!({})),
             (Some("1"), Some("10")) => Answer::Frames(10, vec!["ree\n"], json!({"end": true})),
+            (None, Some("")) => match request.asked("attempt") {
+                Some("1") => Answer::Frames(0, vec!["one\n"], json!({"end": true})),
+                _ => refuse(404, "NotFound", "there is no such attempt"),
+            },
             _ => refuse(400, "BadRequest", "this is not the last cursor"),
         },
         (_, WORKLOADS) if request.path.contains("watch") => Answer::Stream(states(1), End::Well),
@@ -273,11 +277,11 @@ fn interrupt_reports_that_workload_continues() {
 
 #[test]
 fn follow_outwaits_an_agent_that_is_away() {
-    let fake = Fake::start(|request| match (request.path.starts_with("/logs/"), request.nth) {
-        (true, 0) => Answer::Frames(0, vec!["one\n"], json!({"error": "this coordinator is shutting down"})),
-        (true, 1..=4) => Answer::Frames(4, vec![], json!({"waiting": "its cluster is not connected"})),
-        (true, _) => Answer::Frames(4, vec!["two\n"], json!({"end": true})),
-        (false, _) => ok(workload_with("w", "Running", 1)),
+    let fake = Fake::start(|request| match (request.asked("cursor"), request.nth) {
+        (Some(""), _) => Answer::Frames(0, vec!["one\n"], json!({"error": "this coordinator is shutting down"})),
+        (Some(_), 0..4) => Answer::Frames(4, vec![], json!({"waiting": "its cluster is not connected"})),
+        (Some(_), _) => Answer::Frames(4, vec!["two\n"], json!({"end": true})),
+        (None, _) => ok(workload_with("w", "Running", 1)),
     });
     let ran = run(&fake.url, &["logs", "w", "-f", "--attempt", "1"]);
     assert_eq!((ran.code, ran.stdout.as_str()), (0, "one\ntwo\n"), "{ran:?}");
@@ -285,12 +289,12 @@ fn follow_outwaits_an_agent_that_is_away() {
 
 #[test]
 fn log_that_keeps_breaking_off_is_an_error() {
-    let fake = Fake::start(|request| match (request.path.starts_with("/logs/"), request.nth) {
-        (true, 0) => Answer::Frames(0, vec!["one\n"], json!({})),
+    let fake = Fake::start(|request| match (request.asked("cursor"), request.nth) {
+        (Some(""), _) => Answer::Frames(0, vec!["one\n"], json!({})),
         // A replica of 0.3.0 would send the whole log again.
-        (true, 1) => Answer::Stream(vec![(0, "one\n".into())], End::Well),
-        (true, _) => Answer::Frames(4, vec![], json!({"error": "its node does not respond"})),
-        (false, _) => ok(workload_with("w", "Running", 1)),
+        (Some(_), 0) => Answer::Stream(vec![(0, "one\n".into())], End::Well),
+        (Some(_), _) => Answer::Frames(4, vec![], json!({"error": "its node does not respond"})),
+        (None, _) => ok(workload_with("w", "Running", 1)),
     });
     let ran = run(&fake.url, &["logs", "w"]);
     assert_eq!((ran.code, ran.stdout.as_str()), (4, "one\n"), "{ran:?}");

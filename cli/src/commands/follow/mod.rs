@@ -9,6 +9,7 @@ use protocol::ids::WorkloadKey;
 use protocol::log_lines::LinePrefix;
 use tidewater_client::{Client, ClientError, LogQuery, LogWindow};
 
+use crate::exit::Failure;
 use crate::render::progress;
 use crate::render::workload::{is_terminal, tasks_of};
 pub use tasks::TaskLogs;
@@ -72,7 +73,13 @@ impl LogOptions {
         let first = (follow && from == FirstAttempt::First).then_some(1);
         let mut log = client.read_log(key, LogQuery { attempt, worker, follow }, window, first);
         let mut next = if follow {
-            log.next().await?
+            let start = log.next().await;
+            if let (Err(ClientError::Refused { status, .. }), Some(number)) = (&start, attempt)
+                && status.code == 404
+            {
+                check_has_attempt(client, key, number).await?;
+            }
+            start?
         } else {
             progress::with_spinner("waiting for the server", log.next()).await?
         };
@@ -92,6 +99,15 @@ impl LogOptions {
         let has_tasks = unless_expired(client, key).await?.is_some_and(|object| tasks_of(&object).is_some());
         Ok(if has_tasks { Sequel::Tasks } else { Sequel::Nothing })
     }
+}
+
+/// Fails if an awaited attempt has never come. That is an outcome of the workload, with its own exit code.
+async fn check_has_attempt(client: &Client, key: &WorkloadKey, number: u32) -> anyhow::Result<()> {
+    let object = client.get(key).await?;
+    if object.status.iter().flat_map(|status| &status.attempts).any(|attempt| attempt.id.number.0 >= number) {
+        return Ok(());
+    }
+    Err(Failure::Workload(format!("{} has no attempt {number}", key.name)).into())
 }
 
 /// Fails unless the workload or the attempt has ended with the log that an old server has sent.

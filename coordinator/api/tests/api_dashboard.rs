@@ -142,7 +142,7 @@ async fn connections_are_limited_released_and_closed_on_shutdown() {
             _ => panic!("{head}"),
         }
     };
-    assert_eq!(most, 256);
+    assert_eq!(most, 512);
     // Closing one connection allows another.
     open.pop();
     let another = async {

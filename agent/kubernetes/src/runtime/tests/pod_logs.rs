@@ -89,6 +89,7 @@ impl MeshedPod {
             "spec": {"containers": [{"name": "linkerd-proxy"}, main]},
             "status": {"phase": phase, "containerStatuses": statuses},
         });
+        self.server.remove("pods");
         self.server.put("pods", pod.clone());
         self.runtime.shared.seen.put(self.attempt, ObservedObject::Pod(serde_json::from_value(pod).unwrap()));
     }

@@ -71,6 +71,7 @@ impl Filler {
             at: self.now.unix,
             progress: None,
             object: None,
+            additions: Default::default(),
         };
         Command::Report { cluster: cluster.clone(), report }
     }

@@ -305,6 +305,7 @@ fn report(uid: u128, revision: u64, state: AttemptState) -> Command {
         at: UnixMs(1_700_000_005_000),
         progress: None,
         object: None,
+        additions: Default::default(),
     };
     Command::Report { cluster: cluster(), report }
 }

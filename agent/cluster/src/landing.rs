@@ -2,26 +2,34 @@
 //! table counts these, so no frame and no launch sees them twice. Nothing has to be recorded for a successor: it
 //! finds the same pods.
 
+use std::collections::BTreeMap;
+
 use protocol::control::{GroupPlacement, LandedGroup};
 use protocol::ids::UnixMs;
 use protocol::placement::{beyond, members, on_node};
+use protocol::resources::Resources;
 
 use super::Agent;
-use super::attempt::{ChangeRecording, TrackedAttempt};
+use super::attempt::{ChangeRecording, Launched, TrackedAttempt};
 use super::interface::Output;
 use super::journal::JournalError;
+use super::table::Table;
 
 /// The most nodes in a report, summed over its groups. With the longest names they take half of a journal entry.
 pub(super) const MAX_REPORTED_NODES: usize = 2_000;
 
 impl Agent {
-    /// Moves members to the nodes of their pods, and reports that.
+    /// Moves members to the nodes of their pods. Reports that, and pods that are larger than were ordered.
     pub(super) fn follow_pods(&mut self, unix: UnixMs, out: &mut Vec<Output>) -> Result<(), JournalError> {
         for attempt in self.table.take_changed_attempts() {
-            let record = self.records.get_mut(&attempt).filter(|record| !record.is_final());
-            let Some(launched) = record.and_then(|record| record.launched.as_mut()) else { continue };
-            if self.table.move_to_pods(attempt, &mut launched.assignment.members) {
+            let Some(record) = self.records.get_mut(&attempt).filter(|record| !record.is_final()) else { continue };
+            let has_grown = record.note_pod_sizes(&self.table);
+            let Some(launched) = &mut record.launched else { continue };
+            let has_moved = self.table.move_to_pods(attempt, &mut launched.assignment.members);
+            if has_moved {
                 out.push(Output::Relocate { attempt, assignment: launched.assignment.clone() });
+            }
+            if has_moved || has_grown {
                 self.save_and_report_members(attempt, unix, out)?;
             }
         }
@@ -30,6 +38,24 @@ impl Agent {
 }
 
 impl TrackedAttempt {
+    /// Notes by how much its pods exceed their order. Returns true if that has grown.
+    fn note_pod_sizes(&mut self, table: &Table) -> bool {
+        let Some(Launched { order, .. }) = &self.launched else { return false };
+        let known = &mut self.progress.report.additions;
+        let mut additions = BTreeMap::new();
+        let mut has_grown = false;
+        for GroupPlacement { group, each, .. } in &order.placement {
+            let before = known.get(group).copied().unwrap_or_default();
+            let added = table.pod_size(order.attempt, group).saturating_sub(each).most(&before);
+            has_grown |= added != before;
+            additions.extend((added != Resources::ZERO).then(|| (group.clone(), added)));
+        }
+        if has_grown {
+            *known = additions;
+        }
+        has_grown
+    }
+
     /// Returns true if a member is on another node than was ordered, or was reported to be.
     fn has_left_plan(&self) -> bool {
         let Some(launched) = &self.launched else { return false };

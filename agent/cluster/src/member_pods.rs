@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use protocol::ids::{AttemptId, GroupName};
+use protocol::resources::Resources;
 
 /// A bound pod with a group label.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -12,6 +13,8 @@ pub struct MemberPod {
     pub group: GroupName,
     /// True if it is being deleted.
     pub is_terminating: bool,
+    /// The CPU and memory that it requests.
+    pub takes: Resources,
 }
 
 /// The pods of one group on one node.
@@ -21,6 +24,16 @@ pub struct GroupPods {
     pub all: usize,
     /// How many of them are not being deleted.
     pub staying: usize,
+    /// The CPU and memory that they request together.
+    pub takes: Resources,
+}
+
+impl GroupPods {
+    /// Returns what one of them requests on average.
+    pub fn each(&self) -> Resources {
+        let average = |sum: u64| sum.div_ceil(self.all.max(1) as u64);
+        Resources { cpu_milli: average(self.takes.cpu_milli), memory_mib: average(self.takes.memory_mib), gpu_milli: 0 }
+    }
 }
 
 /// The members' pods on one node, by attempt and group.
@@ -32,6 +45,7 @@ impl MemberPods {
     pub fn add(&mut self, attempt: AttemptId, pod: &MemberPod) {
         let pods = self.0.entry(attempt).or_default().entry(pod.group.clone()).or_default();
         pods.all += 1;
+        pods.takes += pod.takes;
         pods.staying += usize::from(!pod.is_terminating);
     }
 
@@ -40,6 +54,7 @@ impl MemberPods {
         let Some(groups) = self.0.get_mut(&attempt) else { return };
         let Some(pods) = groups.get_mut(&pod.group) else { return };
         pods.all -= 1;
+        pods.takes = pods.takes.saturating_sub(&pod.takes);
         pods.staying -= usize::from(!pod.is_terminating);
         groups.retain(|_, pods| pods.all > 0);
         if groups.is_empty() {

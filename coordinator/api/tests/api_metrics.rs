@@ -84,6 +84,7 @@ impl Fleet {
                 at,
                 progress: None,
                 object: None,
+                additions: Default::default(),
             };
             self.apply(Command::Report { cluster, report });
             attempt

@@ -6,6 +6,7 @@
 extern crate protocol_types as protocol;
 
 mod activity;
+mod additions;
 mod autoscaling;
 mod bounded_waiting;
 mod budgets;

@@ -238,6 +238,7 @@ fn new_report(attempt: AttemptId, state: AttemptState) -> AttemptReport {
         at: UnixMs(0),
         progress: None,
         object: None,
+        additions: Default::default(),
     }
 }
 

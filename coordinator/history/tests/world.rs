@@ -160,6 +160,7 @@ impl World {
             at: UnixMs(self.now),
             progress: None,
             object: None,
+            additions: Default::default(),
         }
     }
 

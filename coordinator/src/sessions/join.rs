@@ -34,17 +34,19 @@ fn size_without_text(report: &AttemptReport) -> usize {
     REPORT_BYTES + lists.sum::<usize>()
 }
 
-/// Drops the real nodes of the reports for which `limit` bytes are not enough. Returns the size of the others.
+/// Drops the real nodes and sizes of the reports for which `limit` bytes are not enough. Returns the size of the others.
 fn limit_landed(reports: &mut [AttemptReport], limit: usize) -> usize {
     let mut total = 0;
     for report in reports {
         let groups = report.landed.iter().map(|group| group.group.as_str());
         let nodes = report.landed.iter().flat_map(|group| &group.nodes).map(|share| share.node.as_str());
-        let size: usize = groups.chain(nodes).map(|name| name.len() + 16).sum();
+        let additions: usize = report.additions.keys().map(|group| group.as_str().len() + 32).sum();
+        let size = additions + groups.chain(nodes).map(|name| name.len() + 16).sum::<usize>();
         if total + size <= limit {
             total += size;
         } else {
             report.landed.clear();
+            report.additions.clear();
         }
     }
     total
@@ -118,6 +120,7 @@ mod tests {
             landed: vec![],
             progress: Some(Box::new(progress)),
             object: None,
+            additions: Default::default(),
         };
         let mut reports = vec![report; 10];
         reports[9].state = AttemptState::Stopped;
@@ -137,6 +140,7 @@ mod tests {
             landed: vec![LandedGroup { group: "w".parse().unwrap(), nodes: vec![share; 100] }],
             progress: None,
             object: None,
+            additions: Default::default(),
         };
         let count = MAX_PROPOSAL_BYTES / 5_000;
         let reports = shortened(vec![report; count]);

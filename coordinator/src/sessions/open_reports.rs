@@ -71,6 +71,7 @@ mod tests {
             at: UnixMs(0),
             progress: None,
             object: None,
+            additions: Default::default(),
         };
         let mut open = OpenReports::default();
         let taken = (0..2 * MAX_OPEN as u128).filter(|workload| open.open(&one, &report(*workload))).count();

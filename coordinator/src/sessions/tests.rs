@@ -55,6 +55,7 @@ fn report(revision: u64) -> AttemptReport {
         at: UnixMs(0),
         progress: None,
         object: None,
+        additions: Default::default(),
     }
 }
 

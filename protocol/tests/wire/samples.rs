@@ -247,6 +247,7 @@ fn report(state: AttemptState) -> AttemptReport {
         at: UnixMs(1_700_000_000_123),
         progress: None,
         object: None,
+        additions: Default::default(),
     }
 }
 

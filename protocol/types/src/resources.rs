@@ -45,6 +45,11 @@ impl Resources {
         }
     }
 
+    /// Returns the larger amount of each resource.
+    pub fn most(&self, other: &Resources) -> Resources {
+        *self + other.saturating_sub(self)
+    }
+
     /// Multiplies all resources.
     #[inline]
     pub fn times(&self, count: u64) -> Resources {

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::ids::{AttemptId, GroupName, NodeName};
+use protocol::resources::Resources;
 
 use super::Table;
 use super::kubernetes::KubernetesNode;
@@ -32,6 +33,13 @@ impl Table {
             }
         }
         has_moved
+    }
+
+    /// Returns the CPU and memory that an attempt's pods of one group request, on the node where that is most.
+    pub(crate) fn pod_size(&self, attempt: AttemptId, group: &GroupName) -> Resources {
+        let nodes = self.kubernetes.pods_of.get(&attempt).into_iter().flatten();
+        let sizes = nodes.filter_map(|name| Some(self.kubernetes_node(name)?.pods.members.of_group(attempt, group).each()));
+        sizes.fold(Resources::ZERO, |most, size| most.most(&size))
     }
 
     /// Returns the node of each pod without a member, by group. A terminating pod needs none.

@@ -26,7 +26,7 @@ pub fn cluster_node(name: &str, devices: u16) -> ClusterNode {
 }
 
 pub fn worker() -> MemberPod {
-    MemberPod { group: "workers".parse().unwrap(), is_terminating: false }
+    MemberPod { group: "workers".parse().unwrap(), is_terminating: false, takes: Resources::ZERO }
 }
 
 fn takes(cpu_milli: u64, gpus: u64) -> Resources {

@@ -302,3 +302,16 @@ fn final_report_carries_job_progress() {
     let report = world.agent.attempts().next().unwrap();
     assert_eq!((&report.state, report.progress.as_ref().unwrap().succeeded), (&AttemptState::Stopped, 3));
 }
+
+#[test]
+fn pods_that_admission_has_enlarged_are_reported() {
+    let mut world = World::planned(&[2]);
+    let additions = |world: &World| Vec::from_iter(world.agent.attempts().next().unwrap().additions.values().copied());
+    let requested = Resources { gpu_milli: 0, ..EACH };
+    let sidecar = Resources { cpu_milli: 100, memory_mib: 20, gpu_milli: 0 };
+    for (added, expected) in [(Resources::ZERO, vec![]), (sidecar, vec![sidecar]), (Resources::ZERO, vec![sidecar])] {
+        let pod = MemberPod { takes: requested + added, ..worker() };
+        world.change(vec![(cluster_node("n0", 8), pods(2, EACH + added, &pod))], vec![]);
+        assert_eq!(additions(&world), expected);
+    }
+}

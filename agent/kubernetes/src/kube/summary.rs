@@ -7,6 +7,7 @@ use protocol::autoscaling::PLACEHOLDERS;
 use protocol::capacity::ANY_PODS;
 use protocol::ids::{AttemptId, NodeName, Zone};
 use protocol::kubernetes::{ARCH, LabelRequirement, NodeTraits, Quantity, REPORTED_LABELS, Round, Taint, ZONE};
+use protocol::resources::Resources;
 use protocol::sku::{ModelRule, Sku};
 use protocol::topology::{LevelRule, detect};
 use serde_json::Value;
@@ -272,6 +273,11 @@ pub(super) fn pod(object: &PodObject) -> Option<PodSummary> {
         _ => None,
     };
     let group = metadata.label(protocol::kubernetes::GROUP).and_then(|text| text.parse().ok());
-    let member = group.map(|group| MemberPod { group, is_terminating: metadata.deletion_timestamp.is_some() });
+    let size = |takes: &Takes| Resources { cpu_milli: takes.cpu_milli, memory_mib: takes.memory_mib, gpu_milli: 0 };
+    let member = group.map(|group| MemberPod {
+        group,
+        is_terminating: metadata.deletion_timestamp.is_some(),
+        takes: takes.as_ref().map(size).unwrap_or_default(),
+    });
     Some(PodSummary { node: NodeName::new(node).ok()?, takes, attempt, member, name })
 }

@@ -178,6 +178,7 @@ impl Core {
             at: now(),
             progress,
             object: None,
+            additions: Default::default(),
         };
         self.handle.propose(Command::Report { cluster, report }).await.unwrap();
     }

@@ -38,6 +38,7 @@
 //! | | | `placement.topology`; ComputeDomains |
 //! | | | node groups and scale-ups; `placement.spot` |
 //! | 8 | 0.4.0 | `array.maxFailed`; runs of schedules count against their user's limit on queued workloads |
+//! | | | members are planned and charged with what clusters add to their pods |
 //!
 //! The levels of released versions never change.
 

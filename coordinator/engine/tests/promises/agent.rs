@@ -138,6 +138,7 @@ impl Agent {
             at: UnixMs(now_ms),
             progress: None,
             object: None,
+            additions: Default::default(),
         };
         self.reports.push_back((now_ms + self.lags.report_ms, report));
     }

@@ -115,6 +115,7 @@ pub fn report(name: &str, attempt: u32, revision: u64, state: AttemptState) -> A
         at: UnixMs(0),
         progress: None,
         object: None,
+        additions: Default::default(),
     }
 }
 

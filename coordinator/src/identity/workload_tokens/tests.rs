@@ -173,6 +173,7 @@ fn token_refusals_have_distinct_reasons() {
         at: NOW,
         progress: None,
         object: None,
+        additions: Default::default(),
     };
     apply(&mut state, Command::Report { cluster: eu(), report });
     assert_eq!(denial_text(&state, "eu-1", &ask(1, "vault")), format!("attempt {id} has ended"));

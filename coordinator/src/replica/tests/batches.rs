@@ -45,6 +45,7 @@ fn report(three: &mut Three, workload: Uid, revision: u64, state: AttemptState) 
         at: UnixMs(0),
         progress: None,
         object: None,
+        additions: Default::default(),
     };
     three.handle(1, Input::Agent(SessionId(1), AgentMessage::Report(report)));
 }

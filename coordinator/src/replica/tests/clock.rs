@@ -56,6 +56,7 @@ impl Running {
             at: UnixMs(0),
             progress: None,
             object: None,
+            additions: Default::default(),
         };
         self.three.handle(1, Input::Agent(SessionId(1), AgentMessage::Report(report)));
         self.three.settle();

@@ -44,6 +44,7 @@ fn leader_reports_each_event_once() {
             at: UnixMs(0),
             progress: None,
             object: None,
+            additions: Default::default(),
         };
         three.handle(1, Input::Agent(SessionId(1), AgentMessage::Report(report)));
         three.settle();
@@ -117,6 +118,7 @@ fn event_during_an_election_is_counted_once() {
         at: UnixMs(0),
         progress: None,
         object: None,
+        additions: Default::default(),
     };
     three.handle(1, Input::Agent(SessionId(1), AgentMessage::Report(report)));
     three.exchange();

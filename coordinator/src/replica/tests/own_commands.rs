@@ -35,6 +35,7 @@ fn failures(count: u128, message: usize) -> Vec<AttemptReport> {
         at: UnixMs(u64::MAX),
         progress: None,
         object: None,
+        additions: Default::default(),
     };
     (0..count).map(failed).collect()
 }

@@ -8,7 +8,7 @@
 mod setup;
 mod streams;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use record::Record;
@@ -388,12 +388,18 @@ pub struct AttemptReport {
     #[n(7, default, level = 7)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub object: Option<Box<ObjectReport>>,
+    /// The CPU and memory that the pods of each group have requested beyond their order, because the cluster's admission
+    /// has changed them.
+    #[n(8, default, level = 8)]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub additions: BTreeMap<GroupName, Resources>,
 }
 
 impl AttemptReport {
     /// Creates a report that has only a state.
     pub fn new(attempt: AttemptId, revision: u64, state: AttemptState, at: UnixMs) -> Self {
-        Self { attempt, revision, state, resized: None, landed: vec![], at, progress: None, object: None }
+        let additions = BTreeMap::new();
+        Self { attempt, revision, state, resized: None, landed: vec![], at, progress: None, object: None, additions }
     }
 }
 

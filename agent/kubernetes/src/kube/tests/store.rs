@@ -43,7 +43,7 @@ fn pod(n: u8, cpu_milli: u64, attempt: Option<u8>) -> PodSummary {
     let gpus = gpus.into_iter().filter(|(_, units)| *units > 0).map(|(name, units)| (name.into(), units)).collect();
     let attempt = attempt.map(|a| AttemptId { workload: Uid(a.into()), number: AttemptNumber(1) });
     let member =
-        (cpu_milli % 5 < 4).then(|| MemberPod { group: "w".parse().unwrap(), is_terminating: cpu_milli % 5 == 1 });
+        (cpu_milli % 5 < 4).then(|| MemberPod { group: "w".parse().unwrap(), is_terminating: cpu_milli % 5 == 1, takes: Default::default() });
     PodSummary { node: name(n), takes: Ok(Takes { cpu_milli, memory_mib: 0, gpus }), attempt, member, name: None }
 }
 

@@ -69,6 +69,7 @@ pub fn explain_workload(
             topology_wait(workload, waiting.as_ref(), now),
             restarted(workload),
             workload.explain_refusals(now),
+            workload.explain_additions(),
             size(workload, now),
             super::serving::describe_serving(workload),
             backfilled(state, workload),

@@ -43,6 +43,6 @@ pub(super) fn cures(state: &State, workload: &Workload) -> Vec<String> {
         "it is restarted and queued as a whole, with downtime: `tidewater hold -n {0} {1}`, then `tidewater release -n {0} {1}`",
         key.namespace, key.name
     );
-    let can_restart = over_limit(&state.pools, &Default::default(), pool, &needs(&workload.spec.gang())).is_none();
+    let can_restart = over_limit(&state.pools, &Default::default(), pool, &needs(&workload.gang())).is_none();
     [room, less.into()].into_iter().chain(can_restart.then_some(restart)).collect()
 }

@@ -111,7 +111,7 @@ impl<'a> SchedulingPass<'a> {
         if request.class.total.gpu_milli == 0 || gang.pool == request.class.pool {
             return false;
         }
-        let needs = needs(&gang.spec.gang());
+        let needs = needs(&gang.gang());
         let reserved =
             self.context.state.pools.spec(&gang.pool).map_or(0, |spec| spec.quota(&Resource::Cpu).reservation);
         let cpu = self.ledger.will_hold(&gang.pool, &Resource::Cpu).saturating_add(needs.of(&Resource::Cpu));

@@ -346,7 +346,7 @@ fn free_gpus(target: &TargetCluster<'_>) -> u64 {
 /// Returns the gang of a running workload with its present architecture and GPU models, so that its image
 /// and its quota still hold.
 fn as_placed(target: &mut TargetCluster<'_>, pick: &Pick<'_>) -> Vec<GroupNeed> {
-    let mut gang = pick.workload.spec.gang();
+    let mut gang = pick.workload.gang();
     for need in &mut gang {
         let Some(placed) = pick.members.iter().find(|group| group.group == need.name) else { continue };
         need.skus = placed.sku.iter().cloned().collect();

@@ -35,7 +35,7 @@ impl CommandContext<'_> {
         }
         check_beside(self.state, workload, &binding.cluster).map_err(stale)?;
         check_data(self.state, workload, cluster).map_err(stale)?;
-        check_placement(&workload.spec.gang(), &binding.placement).map_err(stale)?;
+        check_placement(&workload.gang(), &binding.placement).map_err(stale)?;
         check_avoids(workload, binding, self.now).map_err(stale)?;
         check_quota(self.state, workload, binding).map_err(stale)?;
 

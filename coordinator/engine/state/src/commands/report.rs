@@ -88,6 +88,10 @@ impl CommandContext<'_> {
         if has_landed {
             self.apply_landing(key, report);
         }
+        let has_additions = !report.additions.is_empty() && self.state.level >= Level(8);
+        if has_additions {
+            self.apply_additions(key, report);
+        }
         let Some(workload) = self.state.workload(key) else { return report.revision };
         let Some(attempt) = workload.live_attempt() else { return report.revision };
         if report.revision <= attempt.revision {
@@ -143,7 +147,8 @@ impl CommandContext<'_> {
                     return;
                 }
             }
-            if known && (has_landed || report.progress.is_some() || object.is_some()) && w.phase != Phase::Unknown {
+            let has_details = has_landed || has_additions || report.progress.is_some() || object.is_some();
+            if known && has_details && w.phase != Phase::Unknown {
                 return;
             }
             let what = TimelineEvent::Reported { attempt: report.attempt.number, state: report.state.clone() };
@@ -160,6 +165,13 @@ impl CommandContext<'_> {
             self.take_back_spare(key, object);
         }
         report.revision
+    }
+
+    fn apply_additions(&mut self, key: &WorkloadKey, report: &AttemptReport) {
+        let further = self.state.workload(key).map(|workload| workload.further_additions(report));
+        if let Some(further) = further.filter(|further| !further.is_empty()) {
+            self.change(key, |workload, _| workload.enlarge(&further));
+        }
     }
 
     /// Moves the members of a live attempt to the nodes that its agent reports, and drops those that it has returned.

@@ -50,7 +50,7 @@ pub fn demands(state: &State, held: &PoolAmounts, now: UnixMs) -> PoolAmounts {
         state.indices.usage.iter().map(|(pool, usage)| (pool.clone(), usage.pending.clone())).collect();
     // `pending` already leaves out dependent workloads.
     for workload in backing_off(state, now).filter(|workload| !workload.is_dependent()) {
-        demands.entry(workload.pool.clone()).or_default().take_all(&needs(&workload.spec.gang()));
+        demands.entry(workload.pool.clone()).or_default().take_all(&needs(&workload.gang()));
     }
     for (workload, _) in state.short_of_members() {
         demands.entry(workload.pool.clone()).or_default().add_all(&needs(&workload.lacking_members()));

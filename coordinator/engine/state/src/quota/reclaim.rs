@@ -42,7 +42,7 @@ pub fn is_gpu(resource: &Resource) -> bool {
 impl<'r> Rights<'r> {
     /// Determines the rights of the workload `by`.
     pub fn new(state: &'r State, ledger: &'r Ledger<'r>, by: &'r Workload, moves: bool, now: UnixMs) -> Self {
-        let needs = needs(&by.spec.gang());
+        let needs = needs(&by.gang());
         let is_guaranteed = needs.iter().filter(|(resource, _)| is_gpu(resource)).any(|(resource, more)| {
             ledger.will_hold(&by.pool, resource).saturating_add(more) <= reservation(state, &by.pool, resource)
         });

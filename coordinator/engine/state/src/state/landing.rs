@@ -1,6 +1,5 @@
 //! Members that run on other nodes than were planned. The agent reports their real nodes, which replace those of the
-//! attempt's placement. Such a report only changes nodes: the size, resources and GPU model of each group stay as they
-//! were admitted, and so does the usage of its pool.
+//! attempt's placement. That changes neither the size, resources and GPU model of a group, nor the usage of its pool.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,6 +19,9 @@ impl State {
         if self.level < Level(7) {
             report.landed.clear();
             report.resized.iter_mut().for_each(|resized| resized.leaving.clear());
+        }
+        if self.level < Level(8) {
+            report.additions.clear();
         }
         report
     }

@@ -4,6 +4,7 @@
 //! indices that are derived from the workloads (`indices`). Only `commands` changes it; the
 //! planner, the API and the sessions read it.
 
+mod additions;
 mod archive;
 pub mod attained_service;
 mod attempt;
@@ -86,6 +87,7 @@ pub(crate) use prefetch::{PREFETCH_GROUP, prefetch};
 pub use protocol::api::reasons::{self, Avoided, UnmetDependency};
 pub use protocol::api::{InDoubtWorkload, RestoreStatus, UnknownAttempt};
 pub use queue_entry::{EquivalenceClass, Family, PoolClasses, QueueEntry, main_group};
+pub use additions::Additions;
 pub use refusals::{MAX_REFUSED_NODES, Refusals};
 pub use restored::{Restored, SKIPPED_ENTRIES, Stray};
 pub use runs::{Run, Runs, SkipReason};

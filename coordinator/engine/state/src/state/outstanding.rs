@@ -55,7 +55,7 @@ pub(crate) fn launch_order(workload: &Workload, attempt: &Attempt, contents: &Co
         attempt: workload.attempt_id(attempt.number),
         key: workload.key.clone(),
         spec,
-        placement: attempt.placement.clone(),
+        placement: workload.ordered_placement(attempt),
         task: workload.task.as_deref().cloned().map(Box::new),
         progress: workload.progress_for_launch().map(Box::new),
     }))
@@ -66,7 +66,7 @@ pub(crate) fn resize_order(workload: &Workload, attempt: &Attempt) -> Option<(Co
     let resize = attempt.resize.as_ref().filter(|resize| !resize.settled && attempt.stop.is_none())?;
     let order = ResizeOrder {
         attempt: workload.attempt_id(attempt.number),
-        placement: attempt.placement.clone(),
+        placement: workload.ordered_placement(attempt),
         grace_ms: workload.grace_period_of(attempt, attempt.leaving()).0,
         manifest: revised_manifest(workload, attempt),
     };

@@ -107,7 +107,7 @@ pub fn main_group(gang: &[GroupNeed]) -> Option<usize> {
 impl EquivalenceClass {
     fn of(workload: &Workload) -> Self {
         let spec = &workload.spec;
-        let gang = spec.gang();
+        let gang = workload.gang();
         let main = main_group(&gang).map(|index| &gang[index]);
         let duration = || (workload.key.namespace.clone(), spec.expected_duration, workload.longest_run());
         Self {

@@ -32,7 +32,8 @@ impl Workload {
             let count = wanted.checked_sub(placed.map_or(0, members)).filter(|count| *count > 0)?;
             let model_of = placed.or_else(|| manifest.predecessor(need, &attempt.placement));
             let skus = model_of.map_or_else(|| need.skus.clone(), |group| group.sku.iter().cloned().collect());
-            Some(GroupNeed { count, skus, zones: self.spec.placement.zones.clone(), ..need.clone() })
+            let each = need.each + self.addition_to(&need.name);
+            Some(GroupNeed { count, each, skus, zones: self.spec.placement.zones.clone(), ..need.clone() })
         });
         lacking.collect()
     }

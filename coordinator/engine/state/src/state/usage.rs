@@ -132,7 +132,7 @@ impl Usage {
     fn update(&mut self, workload: &Workload, change: impl Fn(&mut Amounts, Resource, u64)) {
         // A workload that waits for dependencies requests nothing yet.
         if (workload.is_in_queue() || workload.tasks.is_some()) && !workload.is_dependent() {
-            for group in workload.tasks.as_ref().map_or_else(|| workload.spec.gang(), |tasks| tasks.waiting_demand()) {
+            for group in workload.tasks.as_ref().map_or_else(|| workload.gang(), |tasks| tasks.waiting_demand()) {
                 count_needed(&group, |resource, amount| change(&mut self.pending, resource, amount));
             }
         }

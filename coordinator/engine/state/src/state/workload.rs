@@ -127,6 +127,10 @@ pub struct Workload {
     #[serde(skip)]
     #[n(91, default, level = 7)]
     pub is_over_budget: bool,
+    /// What a cluster has added to its pods.
+    #[serde(skip)]
+    #[n(92, default, level = 8)]
+    pub additions: Option<Arc<super::Additions>>,
 }
 
 impl Workload {
@@ -167,6 +171,7 @@ impl Workload {
             edits: 0,
             claim_cluster: None,
             refusals: None,
+            additions: None,
             tasks: None,
             task: None,
             job: None,

@@ -170,6 +170,7 @@ impl Run<'_> {
             at: UnixMs(self.now),
             progress: None,
             object: None,
+            additions: Default::default(),
         };
         self.apply(Command::Report { cluster, report })?;
         Ok(())

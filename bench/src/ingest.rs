@@ -84,6 +84,7 @@ impl Readings {
                 power_mw: None,
                 health: DeviceHealth::Ok,
                 xids: Xids::default(),
+                minor: None,
             });
         }
         Ok(NodeFrame {

@@ -56,7 +56,8 @@ impl<'n> OpenDevice<'n> {
         let facts = HealthFacts { xid: known.sick_xid(&uuid), ..HealthFacts::default() };
         let xids = known.xids(&uuid);
         let unread = DeviceReport::unread(index, uuid, Sku::from_driver(&name), judge(&facts));
-        let report = DeviceReport { mig, xids, ..unread };
+        let minor = query(watch, "nvmlDeviceGetMinorNumber", || device.minor_number())?;
+        let report = DeviceReport { mig, xids, minor, ..unread };
         Ok(Self { nvml, device, events, activity, facts, report })
     }
 

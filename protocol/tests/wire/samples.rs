@@ -148,6 +148,7 @@ pub fn node_frames() -> Vec<(&'static str, NodeFrame)> {
         power_mw: Some(73_580),
         health: DeviceHealth::Ok,
         xids: Xids::default(),
+        minor: None,
     };
     let unknown = DeviceReport {
         mig: None,

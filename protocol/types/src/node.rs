@@ -88,6 +88,10 @@ pub struct DeviceReport {
     /// The errors that its driver reported.
     #[serde(default, skip_serializing_if = "Xids::is_empty")]
     pub xids: Xids,
+    /// The N of its device file `/dev/nvidiaN`, which need not be its index.
+    #[n(13, default)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub minor: Option<u32>,
 }
 
 /// The XID errors of one GPU since the node role started (see NVIDIA's Xid catalog).
@@ -145,6 +149,7 @@ impl DeviceReport {
             power_mw: None,
             health,
             xids: Xids::default(),
+            minor: None,
         }
     }
 }
@@ -163,7 +168,7 @@ pub struct PodDevices {
     /// The container's name.
     pub container: String,
     /// The devices by the names of their plugin: `GPU-…`, `MIG-…`, or `GPU-…::3` for the fourth
-    /// part of a shared GPU.
+    /// part of a shared GPU. GKE's are `nvidia0`, `nvidia0/gi1` and `nvidia0/vgpu3`.
     pub devices: Vec<String>,
 }
 

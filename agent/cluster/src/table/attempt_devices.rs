@@ -19,7 +19,7 @@ pub(super) fn attempt_devices<'a>(
     allocations: &'a Allocations,
 ) -> impl Iterator<Item = (AttemptId, &'a Allocation, Vec<usize>)> {
     let kubernetes = row.kubernetes.as_ref().map(|node| {
-        let owners = node.known_owners(row.pod_devices.as_deref(), allocations);
+        let owners = node.known_owners(devices, row.pod_devices.as_deref(), allocations);
         (node, pod_units(devices, node, owners))
     });
     allocations.on(&row.name).filter(|(_, allocation)| allocation.has_devices()).map(move |(attempt, allocation)| {

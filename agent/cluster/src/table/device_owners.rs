@@ -22,17 +22,19 @@ pub(super) struct DeviceNames {
     pub uuid: Box<str>,
     /// The UUIDs of its MIG devices.
     pub slices: Box<[String]>,
+    /// The number of its device file.
+    pub minor: Option<u32>,
 }
 
 impl DeviceNames {
     /// Returns the names in a report.
     pub fn from_report(report: &DeviceReport) -> Self {
-        Self { uuid: report.uuid.as_str().into(), slices: report.slices.clone().into() }
+        Self { uuid: report.uuid.as_str().into(), slices: report.slices.clone().into(), minor: report.minor }
     }
 
     /// Returns true if a report has the same names.
     pub fn match_report(&self, report: &DeviceReport) -> bool {
-        *self.uuid == *report.uuid && *self.slices == *report.slices
+        *self.uuid == *report.uuid && *self.slices == *report.slices && self.minor == report.minor
     }
 }
 
@@ -77,6 +79,7 @@ impl DeviceOwners {
         known_owners: KnownOwners<'_>,
         allocations: &Allocations,
     ) -> Self {
+        let on_node = Vec::from_iter(on_node);
         let mut owners = Self::by_journal(devices.len(), std::iter::empty());
         let mut found = match known_owners {
             KnownOwners::ByKubelet(held) => owners.add_kubelet_devices(devices, node, held, allocations),
@@ -87,6 +90,10 @@ impl DeviceOwners {
             }
         };
         let mut unplaced = vec![];
+        let mut unexplained = match known_owners {
+            KnownOwners::Unlocated(foreign) => busy_without_owner(devices, &on_node, foreign),
+            _ => vec![],
+        };
         let mut unassigned = vec![];
         let mut counted: BTreeMap<AttemptId, usize> =
             found.iter().map(|(attempt, has)| (*attempt, has.len())).collect();
@@ -98,6 +105,13 @@ impl DeviceOwners {
                 match has.iter().position(|at| *at == usize::from(device)) {
                     Some(at) => owners.allocate(has.swap_remove(at), milli),
                     None => unseen.push((usize::from(device), milli)),
+                }
+            }
+            if node.pods.attempts.contains_key(attempt) {
+                // The kubelet knows nothing of the journal, so a busy device is likelier to be the pod's than an idle one.
+                let is_idle = |at: usize| devices.get(at).is_some_and(|device| !device.used && !device.sick);
+                for (device, _) in unseen.iter_mut().filter(|(device, _)| is_idle(*device)) {
+                    *device = unexplained.pop().unwrap_or(*device);
                 }
             }
             let mut unseen = unseen.into_iter();
@@ -222,6 +236,14 @@ impl DeviceOwners {
     }
 }
 
+/// Returns the devices in use that the journal gives to no attempt, without as many as foreign pods request.
+fn busy_without_owner(devices: &[Device], on_node: &[(&AttemptId, &Allocation)], foreign: u64) -> Vec<usize> {
+    let shares = on_node.iter().flat_map(|(_, allocation)| &allocation.devices);
+    let assigned: BTreeSet<usize> = shares.map(|share| usize::from(share.device)).collect();
+    let is_busy = |at: &usize| devices[*at].used && !devices[*at].sick && !assigned.contains(at);
+    (0..devices.len()).rev().filter(is_busy).skip(usize::try_from(foreign).unwrap_or(usize::MAX)).collect()
+}
+
 /// Returns the attempts whose pods have a device. `None` if the devices of pods are unknown.
 pub(super) fn attempts_on_device(
     devices: &[Device],
@@ -251,8 +273,12 @@ pub(super) fn is_named(device: &Device, uuid: &str) -> bool {
 }
 
 /// Finds a device by the name that its plugin uses: its UUID, the UUID of one of its MIG devices,
-/// or its index. The parts of a shared device have a suffix with a number.
+/// its index, or in GKE its device file. The parts of a device have a suffix.
 pub(super) fn find_device(devices: &[Device], id: &str) -> Option<usize> {
+    if let Some(of_gke) = id.strip_prefix("nvidia") {
+        let minor = of_gke.split('/').next()?.parse().ok()?;
+        return devices.iter().position(|device| device.names.as_ref().is_some_and(|names| names.minor == Some(minor)));
+    }
     let device = id.split_once("::").map_or(id, |(device, _)| device);
     let is = |names: &DeviceNames| &*names.uuid == device || names.slices.iter().any(|slice| slice == device);
     let named = devices.iter().position(|d| d.names.as_deref().is_some_and(is));

@@ -14,7 +14,7 @@ use protocol::node::PodDevices;
 use protocol::resources::Resources;
 use protocol::sku::Sku;
 
-use super::device_owners::{DeviceNames, KnownOwners};
+use super::device_owners::{DeviceNames, KnownOwners, find_device};
 use super::{Device, Row, Table};
 use crate::allocations::Allocations;
 use crate::interface::{ClusterNode, NodePods, PodGpus, PodName};
@@ -68,13 +68,16 @@ impl KubernetesNode {
     }
 
     /// Returns what is known about the owners of devices. `by_kubelet` is the kubelet's report, if
-    /// there is one.
+    /// there is one. A report with an unknown name is ignored: that pod's busy device would look like a ghost, and its
+    /// faults like nobody's.
     pub fn known_owners<'a>(
         &'a self,
+        devices: &[Device],
         by_kubelet: Option<&'a [PodDevices]>,
         allocations: &Allocations,
     ) -> KnownOwners<'a> {
-        match by_kubelet {
+        let is_understood = |pod: &PodDevices| pod.devices.iter().all(|id| find_device(devices, id).is_some());
+        match by_kubelet.filter(|pods| pods.iter().all(is_understood)) {
             // The kubelet doesn't report claims.
             _ if self.offer.claims.is_some() => KnownOwners::ByClaims(&self.pods.claimed),
             Some(held) => KnownOwners::ByKubelet(held),
@@ -255,7 +258,7 @@ impl Table {
         for (at, device) in self.devices[*first..first + count].iter_mut().enumerate() {
             let id = listed.get(at).map(|listed| &listed.id);
             if device.names.as_ref().map(|names| &names.uuid) != id {
-                device.names = id.map(|id| Box::new(DeviceNames { uuid: id.clone(), slices: Box::default() }));
+                device.names = id.map(|id| Box::new(DeviceNames { uuid: id.clone(), slices: Box::default(), minor: None }));
             }
         }
     }

@@ -477,7 +477,7 @@ fn device_states(at: &Row, devices: &[Device], allocations: &Allocations) -> Vec
         Some(of) if of.traits.gpu_condition.is_some() => return vec![(DeviceState::Sick, 0); devices.len()],
         Some(of) if of.offer.is_counted() => return counted::device_states(devices, of, on_node, allocations),
         Some(of) => {
-            let held = of.known_owners(at.pod_devices.as_deref(), allocations);
+            let held = of.known_owners(devices, at.pod_devices.as_deref(), allocations);
             DeviceOwners::in_kubernetes(devices, on_node, of, held, allocations)
         }
         None => DeviceOwners::by_journal(at.count, on_node.map(|(_, allocation)| allocation)),

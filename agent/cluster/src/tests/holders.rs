@@ -251,3 +251,29 @@ proptest! {
         prop_assert!(at(Free).len() <= 8usize.saturating_sub(held + foreign));
     }
 }
+
+#[test]
+fn busy_devices_are_no_ghosts_under_any_naming_scheme() {
+    // The minor numbers are the reverse of the indices.
+    let schemes = [
+        ("NVIDIA's plugin, as on EKS and AKS", ["GPU-2", "GPU-3"]),
+        ("GKE", ["nvidia1", "nvidia0"]),
+        ("GKE with MIG or sharing", ["nvidia1/gi3", "nvidia0/vgpu0"]),
+        ("an unknown plugin", ["card-a", "card-b"]),
+    ];
+    for (scheme, names) in schemes {
+        let mut s = DeviceTable::new(4, &[]);
+        assert!(s.launch(1, 2, 1_000));
+        s.pods(4, &[("ours", Some(1), 2)]);
+        let read = |index| DeviceReport { minor: Some(3 - index), ..device(index, Some(u64::from(index / 2) * 60_000)) };
+        s.table.node_frame(&frame("a", 2, true, (0..4).map(read).collect()), MonotonicMs(0));
+        s.sequence = 2;
+        s.holders(known(&[held("ours", &names)]));
+        assert_eq!(s.states(), [Free, Free, Held, Held], "{scheme}");
+        let sick = DeviceReport { health: DeviceHealth::Sick { cause: "XID 48".into() }, ..read(3) };
+        s.table.node_frame(&frame("a", 4, false, vec![sick]), MonotonicMs(0));
+        let own = AttemptState::Failed { class: FailureClass::User, message: "exit 1".into(), exit_code: Some(1) };
+        let judged = s.table.with_faults(attempt(1), own);
+        assert!(matches!(judged, AttemptState::Failed { class: FailureClass::Infrastructure, .. }), "{scheme}");
+    }
+}

@@ -21,6 +21,7 @@ pub fn device(index: u32, memory: Option<u64>) -> DeviceReport {
         power_mw: None,
         health: DeviceHealth::Ok,
         xids: Xids::default(),
+        minor: None,
     }
 }
 

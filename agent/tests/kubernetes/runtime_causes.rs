@@ -9,7 +9,7 @@ use kube::api::{DeleteParams, ListParams};
 use kube::{Api, Client, Resource};
 use protocol::control::AttemptState;
 use protocol::errors::FailureClass;
-use protocol::incident::IncidentKind;
+use protocol::incident::{IncidentKind, Refusal};
 use serde_json::json;
 use testbed::{drivers_may_make_executors, make_namespace};
 
@@ -32,7 +32,7 @@ pub async fn together<'a>(scenarios: impl IntoIterator<Item = Scenario<'a>>) -> 
 
 // Covers: fault 29; invariant 26.
 pub async fn causes(client: &Client) -> anyhow::Result<()> {
-    let scenarios: [Scenario<'_>; 9] = [
+    let scenarios: [Scenario<'_>; 10] = [
         ("plain failure", Box::pin(a_plain_failure_waits_only_for_kubelets(client))),
         ("own deletions", Box::pin(the_next_agent_takes_no_deletion_for_the_cause(client))),
         ("late eviction", Box::pin(an_eviction_shows_late(client))),
@@ -40,6 +40,7 @@ pub async fn causes(client: &Client) -> anyhow::Result<()> {
         ("late loss", Box::pin(a_loss_shows_after_a_restart(client))),
         ("recorded cause", Box::pin(the_cause_outlives_its_evidence(client))),
         ("deleted node", Box::pin(a_node_is_deleted(client))),
+        ("rejections", Box::pin(a_kubelet_rejects_a_member(client))),
         ("limit", Box::pin(the_verdict_stands_after_its_limit(client))),
         ("Spark", Box::pin(a_driver_fails_for_its_executor(client))),
     ];
@@ -135,6 +136,23 @@ async fn a_node_is_deleted(client: &Client) -> anyhow::Result<()> {
     gang.nodes().delete(&gang.node(1), &DeleteParams::default()).await?;
     gang.pods().delete(&pod, &DeleteParams::default().grace_period(0)).await?;
     gang.ends_by(1, IncidentKind::Loss).await
+}
+
+/// Coordinators quarantine the node of a `StartFailure`, and keep only this workload off that of a refusal.
+async fn a_kubelet_rejects_a_member(client: &Client) -> anyhow::Result<()> {
+    for (number, reason) in [(141, "UnexpectedAdmissionError"), (142, "OutOfcpu")] {
+        let mut gang = Gang::new(client, number).await?;
+        gang.run().await?;
+        let status = json!({"phase": "Failed", "reason": reason, "message": "no", "containerStatuses": null});
+        gang.report(&gang.pod_name(1).await?, status).await?;
+        if reason == "OutOfcpu" {
+            let end = gang.end().await?;
+            ensure!(Refusal::of(&end).is_some_and(|(refusal, _)| refusal.nodes[0].as_str() == gang.node(1)), "{end:?}");
+        } else {
+            gang.ends_by(1, IncidentKind::StartFailure).await?;
+        }
+    }
+    Ok(())
 }
 
 async fn the_verdict_stands_after_its_limit(client: &Client) -> anyhow::Result<()> {

@@ -12,9 +12,6 @@ use super::pods::{
     true_condition,
 };
 
-/// The start of the reasons with which a kubelet rejects a pod because the node lacks capacity,
-/// such as `OutOfcpu`.
-const OUT_OF: &str = "OutOf";
 /// The reason of a pod, Job or RayJob that ran for longer than its `activeDeadlineSeconds`.
 pub(super) const DEADLINE_EXCEEDED: &str = "DeadlineExceeded";
 
@@ -142,16 +139,35 @@ pub(super) fn of_pod(pod: &Pod) -> Option<AttemptState> {
     }
     let (reason, said) = status_reason(pod);
     let ended = || format!("{} was ended ({reason}): {said}", described(pod));
-    Some(match reason {
-        "" => of_containers(pod)
-            .unwrap_or_else(|| infrastructure(format!("{} failed without giving a reason", described(pod)))),
-        _ if reason.starts_with(OUT_OF) => {
+    Some(match Rejection::of(pod) {
+        Some(Rejection::Mismatch) => {
             failed(FailureClass::Capacity, format!("{} did not fit ({reason}): {said}", described(pod)))
         }
-        // A device plugin could not give the pod its devices.
-        "UnexpectedAdmissionError" => on_node(node_of(pod), IncidentKind::StartFailure, &ended()),
-        _ => on_node(node_of(pod), IncidentKind::Disruption, &ended()),
+        Some(Rejection::NodeFault) => on_node(node_of(pod), IncidentKind::StartFailure, &ended()),
+        None if reason.is_empty() => of_containers(pod)
+            .unwrap_or_else(|| infrastructure(format!("{} failed without giving a reason", described(pod)))),
+        None => on_node(node_of(pod), IncidentKind::Disruption, &ended()),
     })
+}
+
+/// The reason why a kubelet has not admitted a pod.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Rejection {
+    /// The node lacks room or a label that this pod needs. Other workloads may well run there.
+    Mismatch,
+    /// The device plugin could not provide the devices that the node advertises, as after the loss of a GPU.
+    NodeFault,
+}
+
+impl Rejection {
+    pub(super) fn of(pod: &Pod) -> Option<Self> {
+        match status_reason(pod).0 {
+            _ if phase(pod) != "Failed" => None,
+            "UnexpectedAdmissionError" => Some(Self::NodeFault),
+            "NodeAffinity" | "NodePorts" => Some(Self::Mismatch),
+            reason => reason.starts_with("OutOf").then_some(Self::Mismatch),
+        }
+    }
 }
 
 /// Explains the failure of a pod that exceeded a limit in its own manifest.

@@ -9,9 +9,9 @@ use protocol::ids::NodeName;
 use protocol::incident::Refusal;
 use tokio::time::Instant;
 
-use super::failure::names_missing_object;
+use super::failure::{Rejection, names_missing_object, of_pod};
 use super::observed::AttemptObjects;
-use super::pods::{conditions, group_of, has_gate, is_terminating, name_of, node_of, phase, pinned_node};
+use super::pods::{conditions, group_of, has_gate, is_terminating, name_of, node_of, pinned_node};
 
 /// The most bytes of the node names in a failure. Messages are cut at 1,000 characters, and the scheduler's words come last.
 const MAX_NODES_TEXT: usize = 700;
@@ -42,11 +42,8 @@ impl<'a> RefusedPod<'a> {
 }
 
 fn by_kubelet(pod: &Pod) -> Option<&str> {
-    let status = pod.status.as_ref().filter(|_| phase(pod) == "Failed")?;
-    let reason = status.reason.as_deref()?;
-    let is_rejected =
-        reason.starts_with("OutOf") || matches!(reason, "UnexpectedAdmissionError" | "NodeAffinity" | "NodePorts");
-    is_rejected.then(|| status.message.as_deref().unwrap_or(reason))
+    let status = Rejection::of(pod).and(pod.status.as_ref())?;
+    status.message.as_deref().or(status.reason.as_deref())
 }
 
 fn by_scheduler(pod: &Pod) -> Option<&str> {
@@ -88,6 +85,11 @@ pub(super) fn refused_pods<'a>(objects: &'a AttemptObjects, unpinned: &'a [Group
 
 /// Returns the final state of an attempt that is withdrawn because of `first`. It names the nodes of `all` too.
 pub(super) fn failure(first: &RefusedPod<'_>, all: &[RefusedPod<'_>]) -> AttemptState {
+    // A refusal would keep only this workload off the node, but a faulty node must be quarantined for all.
+    let mut faults = all.iter().filter(|refused| Rejection::of(refused.pod) == Some(Rejection::NodeFault));
+    if let Some(fault) = faults.find_map(|refused| of_pod(refused.pod)) {
+        return fault;
+    }
     let others: BTreeSet<&str> = all.iter().map(|refused| refused.node).filter(|node| *node != first.node).collect();
     let mut length = 0;
     let names = [first.node].into_iter().chain(others).take_while(|node| {

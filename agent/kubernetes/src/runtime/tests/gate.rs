@@ -72,10 +72,11 @@ fn refusal_of(prefix: &str, statuses: &[Value]) -> Option<String> {
 #[test]
 fn kubelet_rejection_is_a_refusal() {
     let failed = |reason| refusal_of("n", &[json!({"phase": "Failed", "reason": reason, "message": "no"})]);
-    for reason in ["OutOfcpu", "UnexpectedAdmissionError", "NodeAffinity", "NodePorts"] {
+    for reason in ["OutOfcpu", "NodeAffinity", "NodePorts"] {
         assert_eq!(failed(reason).unwrap(), "the scheduler refused n0: no");
     }
     assert_eq!(failed("Evicted"), None);
+    assert!(!failed("UnexpectedAdmissionError").unwrap().contains("refused"), "it is a fault of the node");
 }
 
 #[test]

@@ -29,7 +29,7 @@ impl Gang {
     /// Creates the nodes of a batch gang. `number` keeps it apart from others in the same API server.
     pub async fn new(client: &Client, number: u128) -> anyhow::Result<Self> {
         let mut nodes = FakeNodes::h100(&format!("g{number}"), 2);
-        nodes.labels.insert("karpenter.sh/capacity-type".into(), "spot".into());
+        nodes.labels.insert("karpenter.sh/capacity-type".into(), "reserved".into());
         nodes.make(client).await?;
         let settings = settings_of(number, &[("runs-for", "600s"), ("ends-after", "600s")])?;
         let settings = KubernetesSettings { pin: Pin::Required, ..settings };

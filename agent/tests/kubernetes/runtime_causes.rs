@@ -199,7 +199,9 @@ async fn a_driver_fails_for_its_executor(client: &Client) -> anyhow::Result<()> 
 enum Signal {
     Taint(&'static str),
     Condition(&'static str, &'static str, &'static str),
-    Karpenter,
+    /// Karpenter's event with this reason.
+    Karpenter(&'static str),
+    EndOfCapacityBlock,
     Eviction,
 }
 
@@ -210,7 +212,9 @@ pub async fn notices(client: &Client) -> anyhow::Result<()> {
         Signal::Taint("cloud.google.com/impending-node-termination"),
         Signal::Condition("Ready", "False", "node is shutting down"),
         Signal::Condition("PreemptionScheduled", "True", "Preempt Scheduled: Thu, 01 Jan 2026 00:00:30 GMT"),
-        Signal::Karpenter,
+        Signal::Karpenter("SpotInterrupted"),
+        Signal::Karpenter("CapacityReservationInstanceInterrupted"),
+        Signal::EndOfCapacityBlock,
         Signal::Eviction,
     ];
     let mut gangs = try_join_all((121..).zip(signals).map(|(number, _)| outlast_advice(client, number))).await?;
@@ -247,7 +251,12 @@ async fn save_and_end(gang: &mut Gang, signal: Signal) -> anyhow::Result<()> {
     match signal {
         Signal::Taint(key) => gang.taint(1, key).await?,
         Signal::Condition(kind, status, message) => gang.set_condition(1, kind, status, message).await?,
-        Signal::Karpenter => gang.event(("Node", &gang.node(1)), "SpotInterrupted", "").await?,
+        Signal::Karpenter(reason) => gang.event(("Node", &gang.node(1)), reason, "").await?,
+        Signal::EndOfCapacityBlock => {
+            let labels = json!({"karpenter.k8s.aws/capacity-reservation-type": "capacity-block"});
+            gang.change_node(1, json!({"metadata": {"labels": labels, "finalizers": ["karpenter.sh/termination"]}})).await?;
+            gang.nodes().delete(&gang.node(1), &DeleteParams::default()).await?;
+        }
         Signal::Eviction => gang.evict(1).await?,
     }
     let periods = [gang.grace_period(0).await?, gang.grace_period(1).await?];

@@ -28,6 +28,8 @@ const WATCH_SECONDS: u32 = 15;
 const WATCH_LIMIT: Duration = Duration::from_secs(25);
 /// Minimum time between the starts of two watches, for a server that ends them at once.
 const BETWEEN_WATCHES: Duration = Duration::from_secs(1);
+/// How often a cluster is asked for an optional kind that it lacks.
+const ASK_AGAIN: Duration = Duration::from_secs(300);
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf;stream=watch";
 
 /// An object of a kind that can be followed.
@@ -182,6 +184,24 @@ pub(super) async fn follow_while_permitted<T: Followed, S>(
     let mut follower = Follower::new(client, selection, updates, summary);
     follower.ends_if_forbidden = true;
     follower.run().await
+}
+
+/// Follows a kind that a cluster may lack or withhold, in the first of these versions that it serves. It is asked again
+/// from time to time, until the receiver is dropped.
+pub(super) async fn follow_if_available<T: Followed, const N: usize>(
+    client: Client,
+    versions: impl Fn() -> [Selection<T>; N],
+    updates: Sender<UpdateOf<T>>,
+) {
+    loop {
+        for selection in versions() {
+            follow_while_permitted(client.clone(), selection, updates.clone(), T::summary).await;
+        }
+        if updates.send(WatchUpdate::NotServed).await.is_err() {
+            return;
+        }
+        sleep(ASK_AGAIN).await;
+    }
 }
 
 struct Follower<T: Followed, S, F> {

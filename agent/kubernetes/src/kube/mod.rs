@@ -8,6 +8,7 @@
 //! - [`leadership`] elects the replica of the agent that acts, and [`review`] checks the tokens of
 //!   nodes. [`certificate`] keeps the agent's own.
 //! - [`node_health`] tells the runtime whether pods can go on, and [`notice`] recognises spot notices.
+//!   [`node_claims`] reports the machines that Karpenter terminates.
 //! - [`federation`] distinguishes the objects of several federations.
 
 mod amounts;
@@ -20,6 +21,7 @@ mod feed;
 mod follow;
 mod http;
 pub mod leadership;
+mod node_claims;
 mod node_health;
 mod notice;
 mod objects;
@@ -42,6 +44,7 @@ pub use facts::{Facts, Ownership};
 pub use feed::{FeedSettings, run, run_with_facts, run_with_rules};
 pub(crate) use follow::{Encoding, Followed, Selection, WatchEvent, WatchUpdate, follow};
 pub(crate) use http::Failure;
+pub(crate) use node_claims::follow_terminations;
 pub(crate) use node_health::{NODE_HEALTH, NodeHealth, WatchedNode};
 pub(crate) use objects::NodeObject;
 pub(crate) use retry_after::with_retry_after;

@@ -28,8 +28,8 @@ const KARPENTER_TAINT: &str = "karpenter.sh/disrupt";
 pub(crate) enum NodeHealth {
     /// Nothing is known against it.
     Healthy,
-    /// Karpenter removes this spot node. Only an event tells an interruption from drift or consolidation.
-    SpotDraining,
+    /// Karpenter removes this node. Only an event tells an interruption from drift or consolidation.
+    Draining,
     /// It is about to be shut down, for this reason.
     Notice(String),
     /// Its kubelet is silent or broken, in these words.
@@ -79,14 +79,17 @@ struct Metadata {
     name: Option<String>,
     resource_version: Option<String>,
     labels: Option<Labels>,
+    deletion_timestamp: Option<String>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 struct Labels {
     #[serde(rename = "kubernetes.io/arch")]
     architecture: Option<String>,
-    #[serde(rename = "karpenter.sh/capacity-type")]
-    capacity_type: Option<String>,
+    #[serde(rename = "karpenter.k8s.aws/capacity-reservation-type")]
+    reservation_type: Option<String>,
+    #[serde(rename = "eks.amazonaws.com/capacity-reservation-type")]
+    reservation_type_of_auto_mode: Option<String>,
     #[serde(rename = "node.kubernetes.io/instance-type")]
     instance_type: Option<String>,
 }
@@ -139,8 +142,15 @@ impl NodeHealthObject {
             let details = ready.message.as_deref().or(ready.reason.as_deref()).unwrap_or("no reason given");
             return NodeHealth::Lost(format!("Ready is {} ({details})", ready.status));
         }
-        let is_spot = self.metadata.labels.is_some_and(|labels| labels.capacity_type.as_deref() == Some("spot"));
-        let is_draining = taints.iter().any(|taint| taint.key.starts_with(KARPENTER_TAINT));
-        if is_spot && is_draining { NodeHealth::SpotDraining } else { NodeHealth::Healthy }
+        if !taints.iter().any(|taint| taint.key.starts_with(KARPENTER_TAINT)) {
+            return NodeHealth::Healthy;
+        }
+        let reservation =
+            self.metadata.labels.and_then(|labels| labels.reservation_type.or(labels.reservation_type_of_auto_mode));
+        // At the end of a block, Karpenter deletes its nodes without an event, ten minutes before EC2 terminates them.
+        if reservation.as_deref() == Some("capacity-block") && self.metadata.deletion_timestamp.is_some() {
+            return NodeHealth::Notice("Karpenter removes this node of a Capacity Block".to_owned());
+        }
+        NodeHealth::Draining
     }
 }

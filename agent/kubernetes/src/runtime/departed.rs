@@ -18,9 +18,10 @@ const COLLECTED: &str = "DeletionByPodGC";
 /// The reason of the event with which Kubernetes' cloud controller deletes a node whose machine does
 /// not exist any more.
 const MACHINE_GONE: &str = "DeletingNode";
-/// The reason of Karpenter's event about a spot interruption.
-pub(super) const SPOT_INTERRUPTED: &str = "SpotInterrupted";
-/// The time after which an interrupted spot machine is certainly off, in ms. The longest notice is two minutes.
+/// The reasons of Karpenter's events about a machine that the cloud is going to stop, whatever anybody does.
+pub(super) const INTERRUPTIONS: [&str; 4] =
+    ["SpotInterrupted", "CapacityReservationInstanceInterrupted", "InstanceStopping", "InstanceTerminating"];
+/// The time after which an interrupted or terminated machine is certainly off, in ms. The longest notice is two minutes.
 const RECLAIM_MS: u64 = 300_000;
 /// The grace period of pods that don't name one, in seconds.
 pub(super) const DEFAULT_GRACE_S: u32 = 30;
@@ -82,7 +83,8 @@ pub(super) enum NodeState {
     NotReady,
     /// Its object does not exist.
     Deleted,
-    /// Its object was deleted after a spot interruption. Karpenter may do that before the cloud controller.
+    /// Its object was deleted after the cloud had announced or accepted the end of its machine. Karpenter may do that
+    /// before the cloud controller.
     Reclaimed,
     /// Its machine is off or does not exist, so nothing runs there.
     Off,
@@ -102,9 +104,10 @@ impl NodeState {
         }
     }
 
-    /// Returns the state of a deleted node by the events of its deletion. `since` is the creation of
-    /// a pod there: earlier events are about an earlier machine.
-    pub(super) fn of_deleted(events: &[Event], since: UnixMs) -> Self {
+    /// Returns the state of a deleted node by its events, and by when Karpenter had its machine terminated. `since` is
+    /// the creation of a pod there: earlier news is about an earlier machine. The deletion alone proves nothing, even
+    /// with Karpenter's finalizer, because people remove finalizers by hand.
+    pub(super) fn of_deleted(events: &[Event], terminated_at: Option<UnixMs>, since: UnixMs) -> Self {
         let is_later = |event: &Event| {
             let time = event.last_timestamp.as_ref().map(|time| time.0.as_millisecond());
             time.and_then(|ms| u64::try_from(ms).ok()).is_some_and(|ms| ms >= since.0)
@@ -112,7 +115,7 @@ impl NodeState {
         let has = |reason: &str| events.iter().any(|event| event.reason.as_deref() == Some(reason) && is_later(event));
         if has(MACHINE_GONE) {
             NodeState::Off
-        } else if has(SPOT_INTERRUPTED) {
+        } else if INTERRUPTIONS.into_iter().any(has) || terminated_at >= Some(since) {
             NodeState::Reclaimed
         } else {
             NodeState::Deleted
@@ -237,13 +240,17 @@ mod tests {
                 .unwrap()
         };
         let since = UnixMs(1_767_225_600_000);
-        let state = |reason, at| NodeState::of_deleted(&[event(reason, at)], since);
+        let state = |reason, at| NodeState::of_deleted(&[event(reason, at)], None, since);
         assert_eq!(state("DeletingNode", "2026-01-01T00:00:00Z"), NodeState::Off);
         assert_eq!(state("DeletingNode", "2025-12-31T23:59:59Z"), NodeState::Deleted, "an earlier machine");
         assert_eq!(state("RemovingNode", "2026-01-01T00:00:00Z"), NodeState::Deleted, "whoever deleted it");
         assert!(NodeProof::default().is_complete(NodeState::Off, 30, 60_000, MonotonicMs(0)));
         assert_eq!(state("SpotInterrupted", "2025-12-31T23:59:59Z"), NodeState::Deleted, "an earlier machine");
         let reclaimed = state("SpotInterrupted", "2026-01-01T00:00:00Z");
+        assert_eq!(state("InstanceTerminating", "2026-01-01T00:00:00Z"), NodeState::Reclaimed);
+        assert_eq!(state("Finalized", "2026-01-01T00:00:00Z"), NodeState::Deleted, "perhaps by hand");
+        assert_eq!(NodeState::of_deleted(&[], Some(since), since), NodeState::Reclaimed);
+        assert_eq!(NodeState::of_deleted(&[], Some(UnixMs(1)), since), NodeState::Deleted, "an earlier machine");
         let mut proof = NodeProof::default();
         let mut at = |seconds: u64| proof.is_complete(reclaimed, 30, 60_000, MonotonicMs(seconds * 1000));
         assert!(!at(10) && !at(309) && at(310));

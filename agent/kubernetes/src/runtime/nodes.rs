@@ -9,20 +9,22 @@ use k8s_openapi::api::core::v1::{Event, Node};
 use kube::Api;
 use kube::api::ListParams;
 use protocol::control::GroupPlacement;
-use protocol::ids::NodeName;
+use protocol::ids::{NodeName, UnixMs};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::api_client::{ApiClient, RequestError};
-use super::departed::SPOT_INTERRUPTED;
+use super::departed::INTERRUPTIONS;
 use super::observed::ObservedObjects;
 use super::response_cache::ResponseCache;
-use crate::kube::{NODE_HEALTH, NodeHealth, WatchUpdate, WatchedNode, follow};
+use crate::kube::{NODE_HEALTH, NodeHealth, WatchUpdate, WatchedNode, follow, follow_terminations};
 
 /// The namespace of events about nodes.
 pub(super) const NODE_EVENTS: &str = "default";
-/// How often attempts look for the event of an interruption while Karpenter removes one of their spot nodes.
+/// How often attempts look for the event of an interruption while Karpenter removes one of their nodes.
 pub(super) const INTERRUPTION_INTERVAL: Duration = Duration::from_millis(750);
+/// How long the termination of a machine is remembered, in ms.
+const TERMINATION_MEMORY_MS: u64 = 6 * 3_600_000;
 /// Updates that may wait to be applied.
 const QUEUED_UPDATES: usize = 1024;
 
@@ -36,14 +38,17 @@ pub(super) struct ObservedNodes {
     cordoned: Mutex<Vec<NodeName>>,
     /// Cancelled once the nodes were listed.
     listed: CancellationToken,
-    /// The nodes for which Karpenter has reported a spot interruption.
-    interrupted: ResponseCache<(), Arc<BTreeSet<String>>>,
+    /// The nodes for which Karpenter has reported an interruption, with the reason of its event.
+    interrupted: ResponseCache<(), Arc<BTreeMap<String, String>>>,
+    /// When Karpenter had the machines of nodes terminated. It deletes their NodeClaims soon afterwards.
+    terminated: Mutex<BTreeMap<String, UnixMs>>,
 }
 
 impl ObservedNodes {
     pub(super) fn new() -> Self {
         let interrupted = ResponseCache::new(INTERRUPTION_INTERVAL / 2, INTERRUPTION_INTERVAL);
-        Self { health: Mutex::default(), cordoned: Mutex::default(), listed: CancellationToken::new(), interrupted }
+        let listed = CancellationToken::new();
+        Self { health: Mutex::default(), cordoned: Mutex::default(), listed, interrupted, terminated: Mutex::default() }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, WatchedNode>> {
@@ -61,7 +66,30 @@ impl ObservedNodes {
                 }
             }
         };
-        tokio::join!(follow(api.client(), NODE_HEALTH, updates), apply);
+        tokio::join!(follow(api.client(), NODE_HEALTH, updates), apply, Box::pin(self.note_terminations(api)));
+    }
+
+    async fn note_terminations(&self, api: &ApiClient) {
+        let (updates, mut received) = mpsc::channel(QUEUED_UPDATES);
+        let note = async {
+            while let Some(update) = received.recv().await {
+                let new = match update {
+                    WatchUpdate::Listed(all) => all,
+                    WatchUpdate::Applied(node, at) => vec![(node, at)],
+                    _ => continue,
+                };
+                let mut terminated = self.terminated.lock().expect("no holder of this lock panics");
+                terminated.extend(new);
+                let latest = terminated.values().max().copied().unwrap_or_default();
+                terminated.retain(|_, at| latest.0 - at.0 < TERMINATION_MEMORY_MS);
+            }
+        };
+        tokio::join!(follow_terminations(api.client(), updates), note);
+    }
+
+    /// Returns when Karpenter had the machine of a node terminated.
+    pub(super) fn terminated_at(&self, name: &str) -> Option<UnixMs> {
+        self.terminated.lock().expect("no holder of this lock panics").get(name).copied()
     }
 
     /// Returns the nodes whose health has changed.
@@ -151,9 +179,10 @@ impl ObservedNodes {
         for name in names {
             let known = self.lock().get(name).map(|node| node.health.clone());
             let health = match known {
-                Some(NodeHealth::SpotDraining) if Box::pin(self.is_interrupted(api, name)).await => {
-                    NodeHealth::Notice("Karpenter reports a spot interruption".to_owned())
-                }
+                Some(NodeHealth::Draining) => match Box::pin(self.interruption(api, name)).await {
+                    Some(reason) => NodeHealth::Notice(format!("Karpenter reports an interruption ({reason})")),
+                    None => NodeHealth::Draining,
+                },
                 Some(health) => health,
                 // The watch may not have reported a new node yet.
                 None => match Box::pin(read_node(api, name)).await {
@@ -168,10 +197,10 @@ impl ObservedNodes {
         troubles
     }
 
-    async fn is_interrupted(&self, api: &ApiClient, node: &str) -> bool {
+    async fn interruption(&self, api: &ApiClient, node: &str) -> Option<String> {
         let list = |()| async { Ok::<_, Infallible>(Some(Arc::new(interrupted_nodes(api).await))) };
         let Ok(interrupted) = self.interrupted.get_or_send(&(), async {}, list).await;
-        interrupted.is_some_and(|nodes| nodes.contains(node))
+        interrupted?.get(node).cloned()
     }
 }
 
@@ -183,14 +212,17 @@ pub(super) async fn read_node(api: &ApiClient, name: &str) -> Result<Option<Node
 }
 
 /// Returns no nodes if the events can't be read: attempts ask again.
-async fn interrupted_nodes(api: &ApiClient) -> BTreeSet<String> {
+async fn interrupted_nodes(api: &ApiClient) -> BTreeMap<String, String> {
     let events: Api<Event> = Api::namespaced(api.client(), NODE_EVENTS);
-    let interruptions = ListParams::default().fields(&format!("involvedObject.kind=Node,reason={SPOT_INTERRUPTED}"));
-    match api.pages_with(&events, interruptions).await {
-        Ok((events, _)) => events.into_iter().filter_map(|event| event.involved_object.name).collect(),
+    let warnings = ListParams::default().fields("involvedObject.kind=Node,type!=Normal");
+    let interruption = |event: Event| {
+        event.involved_object.name.zip(event.reason.filter(|reason| INTERRUPTIONS.contains(&reason.as_str())))
+    };
+    match api.pages_with(&events, warnings).await {
+        Ok((events, _)) => events.into_iter().filter_map(interruption).collect(),
         Err(error) => {
-            tracing::debug!(%error, "events about spot interruptions can't be read");
-            BTreeSet::new()
+            tracing::debug!(%error, "events about interruptions can't be read");
+            BTreeMap::new()
         }
     }
 }

@@ -219,6 +219,11 @@ impl ProofsByNode {
         if silent.is_empty() {
             return format!("{pods}. The kubelet of {} does so now, which takes a minute or two", named(&ready));
         }
+        let is_reclaimed =
+            |node: &&str| self.nodes.get(*node).is_some_and(|record| record.state == NodeState::Reclaimed);
+        if silent.iter().all(is_reclaimed) {
+            return format!("{pods}. The cloud is shutting down {}, which takes at most five minutes", named(&silent));
+        }
         let (name, namespace) =
             order.map_or(("NAME", "NAMESPACE"), |o| (o.key.name.as_str(), o.key.namespace.as_str()));
         format!(
@@ -241,7 +246,10 @@ fn named(nodes: &[&str]) -> String {
 /// Returns the state of a node with pods that were created at this time.
 async fn node_state(context: &AttemptContext, name: &str, since: UnixMs) -> Result<NodeState, RequestError> {
     match NodeState::of(read_node(context.api(), name).await?.as_ref()) {
-        NodeState::Deleted => Ok(NodeState::of_deleted(&deletions(context, name).await?, since)),
+        NodeState::Deleted => {
+            let events = deletions(context, name).await?;
+            Ok(NodeState::of_deleted(&events, context.shared.nodes.terminated_at(name), since))
+        }
         state => Ok(state),
     }
 }

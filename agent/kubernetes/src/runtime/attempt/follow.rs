@@ -102,7 +102,7 @@ impl Follower<'_> {
             return Err(state.clone().into());
         }
         let nodes = self.node_troubles(&objects).await;
-        if nodes.values().any(|health| *health == NodeHealth::SpotDraining) {
+        if nodes.values().any(|health| *health == NodeHealth::Draining) {
             pause = pause.min(INTERRUPTION_INTERVAL);
         }
         let evidence =

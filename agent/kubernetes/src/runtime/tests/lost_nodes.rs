@@ -132,3 +132,21 @@ async fn pods_removed_during_agent_downtime_are_unconfirmed() {
     assert!(state.unconfirmed().is_some_and(|why| why.contains("pod workers-0")), "{state:?}");
     events.close();
 }
+
+/// The API server is a mock, and the NodeClaim follows Karpenter's `awaitInstanceTermination`.
+#[tokio::test]
+async fn only_a_terminated_machine_needs_no_person() {
+    for (status, expected) in [("True", "The cloud is shutting down n"), ("False", "`tidewater forget")] {
+        let server = ApiServer::default();
+        let condition =
+            json!({"type": "InstanceTerminating", "status": status, "lastTransitionTime": "2099-01-01T00:00:00Z"});
+        server.put("nodeclaims", json!({"metadata": {"name": "c"}, "status": {"nodeName": "n", "conditions": [condition]}}));
+        let (runtime, mut events, order) = launched(&server).await;
+        server.remove("nodes");
+        runtime.shared.seen.put(order.attempt, ObservedObject::Pod(Box::new(pod("b-1", "workers", running()))));
+        runtime.shared.seen.remove(order.attempt, Kind::Pod, "b-1");
+        runtime.stop(order.attempt, 0).await.unwrap();
+        let state = until(&mut events, is_unconfirmed).await;
+        assert!(state.unconfirmed().unwrap().contains(expected), "{state:?}");
+    }
+}

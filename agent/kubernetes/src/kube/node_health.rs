@@ -122,7 +122,7 @@ impl Followed for NodeHealthObject {
         let gpus = NodeGpus {
             instance_type: self.metadata.labels.as_mut().and_then(|labels| labels.instance_type.take()),
             units: self.status.capacity.take().and_then(|capacity| capacity.gpus),
-            is_sick: self.status.conditions.iter().flatten().any(|c| gpu_condition(&c.kind, &c.status).is_some()),
+            is_sick: self.status.conditions.iter().flatten().any(|c| gpu_condition(c).is_some()),
         };
         let is_cordoned = self.spec.unschedulable == Some(true);
         let is_arm = self.metadata.labels.as_ref().is_some_and(|labels| labels.architecture.as_deref() == Some(ARM));

@@ -16,7 +16,7 @@ use super::GPU;
 use super::amounts::{Takes, of_pod, takes};
 use super::follow::{Encoding, Followed, Selection};
 use super::notice;
-use super::objects::{NodeLabels, NodeObject, PodObject};
+use super::objects::{Condition, NodeLabels, NodeObject, PodObject};
 use super::offer::{GpuFacts, NodeOffer};
 
 pub(super) const NODES: Selection<NodeObject> = Selection {
@@ -91,9 +91,15 @@ const GPU_CONDITIONS: [(&str, &str); 5] = [
     ("NVLinkStatusInactive", "True"),
 ];
 
+/// The XID of a memory row that was replaced successfully. The GPU works on.
+const ROW_REMAPPED: &str = "63";
+
 /// Returns the condition, such as `AcceleratedHardwareReady=False`, if it means that a node's GPUs have a fault.
-pub(crate) fn gpu_condition(kind: &str, status: &str) -> Option<String> {
-    GPU_CONDITIONS.contains(&(kind, status)).then(|| format!("{kind}={status}"))
+pub(super) fn gpu_condition(Condition { kind, status, reason, .. }: &Condition) -> Option<String> {
+    // GKE's reason has all XIDs since the node's boot, as in `{"63":true}`.
+    let xids = reason.as_deref().and_then(|reason| serde_json::from_str::<serde_json::Map<_, _>>(reason).ok());
+    let is_harmless = xids.is_some_and(|xids| xids.keys().eq([ROW_REMAPPED]));
+    (GPU_CONDITIONS.contains(&(kind, status)) && !is_harmless).then(|| format!("{kind}={status}"))
 }
 
 impl NodeObject {
@@ -153,7 +159,7 @@ pub(super) fn node(object: &NodeObject, rules: &[ModelRule]) -> Result<ClusterNo
         taints: if closed.is_some() { vec![] } else { untolerated_taints(object) },
         gpu_taints: taints(object).filter(|taint| taint.key == GPU).collect(),
         labels: reported.map(|(key, value)| (key.clone(), value.clone())).collect(),
-        gpu_condition: conditions.find_map(|condition| gpu_condition(&condition.kind, &condition.status)),
+        gpu_condition: conditions.find_map(gpu_condition),
         resources: extended.filter_map(|(resource, value)| Some((resource.to_string(), units(value)?))).collect(),
         is_unschedulable: is_unschedulable(object),
         fault: fault(object),
@@ -280,4 +286,18 @@ pub(super) fn pod(object: &PodObject) -> Option<PodSummary> {
         takes: takes.as_ref().map(size).unwrap_or_default(),
     });
     Some(PodSummary { node: NodeName::new(node).ok()?, takes, attempt, member, name })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn remapped_row_alone_makes_no_gpu_sick() {
+        for (reason, is_sick) in [(r#"{"63":true}"#, false), (r#"{"63":true,"79":true}"#, true), ("XID", true)] {
+            let condition =
+                Condition { kind: "XidCriticalError".into(), status: "True".into(), reason: Some(reason.into()), message: None };
+            assert_eq!(gpu_condition(&condition).is_some(), is_sick, "{reason}");
+        }
+    }
 }

@@ -51,4 +51,5 @@ pub(super) const MODELS: &[(&str, &[&str])] = &[
             "RTX PRO 6000 Blackwell",
         ],
     ),
+    ("RTX-PRO-4500", &["NVIDIA RTX PRO 4500 Blackwell Server Edition", "NVIDIA RTX PRO 4500 Blackwell"]),
 ];

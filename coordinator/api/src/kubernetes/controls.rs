@@ -23,11 +23,13 @@ pub(super) fn show_hold(mut object: Value, kind: &KindSpec, workload: &Workload)
         // It was released in another way.
         object = unpaused(&object, workload);
     }
-    if let Some(field) = kind.suspend.as_ref().filter(|_| workload.hold_changed_at().is_some())
-        && (workload.spec.hold || field.get(&object, "").is_some())
-        && !is_for_kueue(workload, &Controls::of_kind(Some(kind), &object))
-    {
-        set_at(&mut object, field.as_str(), workload.spec.hold.into());
+    if workload.hold_changed_at().is_some() && !is_for_kueue(workload, &Controls::of_kind(Some(kind), &object)) {
+        let is_written = |field: &&str| object.pointer(field).is_some_and(|value| !value.is_null());
+        let mut fields: Vec<&str> = kind.suspend_fields().filter(is_written).collect();
+        if fields.is_empty() && workload.spec.hold {
+            fields.extend(kind.suspend_fields().next());
+        }
+        fields.into_iter().for_each(|field| set_at(&mut object, field, workload.spec.hold.into()));
     }
     object
 }

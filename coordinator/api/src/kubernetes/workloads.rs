@@ -323,7 +323,7 @@ pub(super) fn comparable(kind: Option<&KindSpec>, object: &Value) -> Value {
     let mut object = json!({"spec": own_spec(object)});
     if let Some(kind) = kind {
         kind.add_defaults(&mut object);
-        kind.suspend.iter().for_each(|field| drop(remove_at(&mut object, field.as_str())));
+        kind.suspend_fields().for_each(|field| drop(remove_at(&mut object, field)));
     }
     let mut spec = object["spec"].take();
     prune(&mut spec);

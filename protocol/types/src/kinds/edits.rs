@@ -92,9 +92,17 @@ impl KindSpec {
                 }
             }
         }
-        for field in self.suspend.iter().chain(&self.ttl) {
-            remove_at(object, field.as_str());
+        for field in self.suspend_fields().chain(self.ttl.as_ref().map(Pointer::as_str)) {
+            remove_at(object, field);
         }
+    }
+
+    /// Returns the fields of which any suspends an object. Since KubeRay 1.7 a RayService has its own beside that of its
+    /// cluster, which stored definitions don't name.
+    pub fn suspend_fields(&self) -> impl Iterator<Item = &str> {
+        let named = self.suspend.as_ref().map(Pointer::as_str);
+        let has_second = self.hook == Some(super::Hook::RayCluster) && named == Some("/spec/rayClusterConfig/suspend");
+        named.into_iter().chain(has_second.then_some("/spec/suspend"))
     }
 
     /// Fills in the defaults, as an API server does before it shows an object.

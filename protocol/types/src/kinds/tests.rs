@@ -153,3 +153,13 @@ fn train_job_gets_the_default_requests_of_the_fleet() {
     let each = spec.gang()[0].each;
     assert_eq!((each.cpu_milli, each.memory_mib), (3_000, 5 * 1024));
 }
+
+#[test]
+fn either_suspend_of_a_ray_service_holds_it() {
+    for spec in [json!({"suspend": true}), json!({"suspend": false, "rayClusterConfig": {"suspend": true}})] {
+        let mut object = json!({"apiVersion": "ray.io/v1", "kind": "RayService", "spec": spec});
+        assert!(crate::workload::Controls::of(&object).holds(), "{object}");
+        kind_of(&object).unwrap().edit(&mut object);
+        assert!(!object.to_string().contains("suspend"), "{object}");
+    }
+}

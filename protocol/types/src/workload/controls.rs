@@ -54,8 +54,12 @@ impl Controls {
             let value = pointer.and_then(|pointer| pointer.get(object, "")).unwrap_or(&Value::Null);
             (value, field_path("", pointer.map_or("", Pointer::as_str)))
         };
-        let (suspend, suspend_field) = field(kind.and_then(|kind| kind.suspend.as_ref()));
-        check(suspend, suspend.is_boolean(), suspend_field, "write true or false");
+        let mut suspend = false;
+        for pointer in kind.into_iter().flat_map(KindSpec::suspend_fields) {
+            let written = object.pointer(pointer).unwrap_or(&Value::Null);
+            check(written, written.is_boolean(), field_path("", pointer), "write true or false");
+            suspend |= *written == true;
+        }
         let (ttl, ttl_field) = field(kind.and_then(|kind| kind.ttl.as_ref()));
         check(ttl, ttl.is_u64(), ttl_field.clone(), "write whole seconds, 0 or more");
 
@@ -67,7 +71,7 @@ impl Controls {
         let label = |name: &str| labels[name].as_str().filter(|text| !text.is_empty());
         let has_priority = !object["metadata"]["annotations"][PRIORITY_ANNOTATION].is_null();
         Self {
-            suspend: *suspend == true,
+            suspend,
             is_for_kueue: label(QUEUE_LABEL).is_some(),
             ttl: ttl.as_u64().map(|seconds| Span(seconds.saturating_mul(1_000))),
             time_limit: time_limit.map(|seconds| Span(u64::from(seconds) * 1_000)),

@@ -25,7 +25,9 @@ pub async fn are_classified(binaries: Arc<Binaries>) -> anyhow::Result<()> {
         };
         comparison.visit(&batch, schema.context(table.title)?, table.title, table.rows);
     }
-    let Comparison { unclassified, classified, real } = comparison;
+    let Comparison { unclassified, classified, mut real } = comparison;
+    // kubernetes/api has these in releases that are newer than the test bed.
+    real.extend(["scheduling", "schedulingGroup"].map(Into::into));
     ensure!(unclassified.is_empty(), "classify these in protocol/manifest/src/fields: {unclassified:#?}");
     let obsolete: Vec<_> = classified.difference(&real).collect();
     ensure!(obsolete.is_empty(), "no schema has these fields: {obsolete:?}");

@@ -27,6 +27,8 @@ fn only_values_that_change_meaning_get_a_warning() {
         (In::Metadata, "{?: {tidewater.dev/restart: together}}", "annotations", "labels", "move it"),
         (In::Pod, "{restartPolicy: ?}", "OnFailure", "Always", "it becomes Never"),
         (In::Pod, "{terminationGracePeriodSeconds: ?}", "86400", "86401", "cut to one day"),
+        (In::Pod, "{schedulingGroup: ?}", "null", "{podGroupName: a}", "Tidewater forms the gang"),
+        (In::Job, "{scheduling: ?}", "null", "{policy: {gang: {}}}", "Tidewater forms the gang"),
         (In::Container, "{env: [{name: ?, value: all}]}", "A", "NVIDIA_VISIBLE_DEVICES", "containers[0].env: "),
         (In::RayJob, "{shutdownAfterJobFinishes: ?}", "true", "false", "write true"),
         (In::RayJob, "{ttlSecondsAfterFinished: ?}", "0", "60", "as soon as the job ends"),

@@ -28,6 +28,10 @@ pub(super) fn check<T: Serialize + DeserializeOwned>(
     match serde_path_to_error::deserialize::<_, T>(&object) {
         Err(error) => errors.add(place(&error.path().to_string()), wrong_type(&error.inner().to_string())),
         Ok(read) if is_strict => dropped(&object, &json!(read), "", &mut |field| {
+            // These have a warning of their own.
+            if field == ".spec.scheduling" || field.ends_with(".spec.schedulingGroup") {
+                return;
+            }
             let problem = format!(
                 "unknown field: check its spelling and indentation. If it is newer than Kubernetes 1.34, set the \
                  annotation {VALIDATE_ANNOTATION}: \"false\""

@@ -1,7 +1,7 @@
 //! The fields of a `Job`.
 
 use super::metadata::{MANAGED_BY, METADATA, STATUS, SUSPEND, TYPE};
-use super::pod::TEMPLATE;
+use super::pod::{OWN_GANG, TEMPLATE};
 use super::{Row, Table, changed, honoured, is_set, kept, nested, shared};
 
 pub(super) const JOB: Table = Table { title: "Job", rows: &[TYPE, METADATA, nested("spec", SPEC), STATUS] };
@@ -33,6 +33,7 @@ const SPEC: &[Row] = &[
         "the Job gets a generated selector and adopts no pods: leave out manualSelector and selector",
     ),
     MANAGED_BY,
+    changed("scheduling", is_set, OWN_GANG),
 ];
 
 const FAILURE_RULE: &[Row] =

@@ -8,6 +8,8 @@ use super::{Row, Table, Written, changed, checked, extended, is_set, kept, neste
 
 /// The variables that the agent sets in every container, after `TIDEWATER_`.
 const OWN_VARIABLES: [&str; 8] = ["ATTEMPT", "CLUSTER", "GROUP", "INDEX", "MEMBER", "NODE", "POOL", "WORKLOAD"];
+pub(super) const OWN_GANG: &str =
+    "Tidewater forms the gang itself, and only clusters that know this field accept it: leave it out";
 const RESTRICTED: &str = "what a restricted namespace requires";
 
 pub(super) const TEMPLATE: Table = Table {
@@ -68,6 +70,7 @@ const SPEC: &[Row] = &[
              spec.suspend: true, and run `tidewater release`",
     ),
     GRACE_PERIOD,
+    changed("schedulingGroup", is_set, OWN_GANG),
 ];
 
 const CONTAINER: Table = Table {

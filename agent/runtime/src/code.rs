@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use code_archive::{Chunk, Digest, Index};
+use futures_util::future::BoxFuture;
 use futures_util::stream::{self, FuturesUnordered};
 use futures_util::{StreamExt, TryStreamExt};
 use protocol::code::{CodeAnswer, CodeRequest};
@@ -55,13 +56,25 @@ impl CodeError {
     }
 }
 
+/// The way to a coordinator that has code.
+pub trait CodeSource: Send + Sync {
+    /// Opens a connection with [`protocol::quic::CODE_ALPN`].
+    fn connect(&self) -> BoxFuture<'_, Result<Connection, Box<dyn std::error::Error + Send + Sync>>>;
+}
+
+impl CodeSource for CodeLink {
+    fn connect(&self) -> BoxFuture<'_, Result<Connection, Box<dyn std::error::Error + Send + Sync>>> {
+        Box::pin(async { Ok(CodeLink::connect(self).await?) })
+    }
+}
+
 /// The cache. All clones share it.
 #[derive(Clone)]
 pub struct CodeCache(Arc<Inner>);
 
 struct Inner {
     folder: PathBuf,
-    coordinators: Vec<CodeLink>,
+    coordinators: Vec<Box<dyn CodeSource>>,
     /// One download at a time for each namespace, because its archives share chunks.
     downloads: Mutex<BTreeMap<Namespace, Arc<tokio::sync::Mutex<()>>>>,
 }
@@ -78,6 +91,11 @@ pub struct AttemptCode {
 impl CodeCache {
     /// Creates a cache in a folder, which need not exist.
     pub fn new(folder: PathBuf, coordinators: Vec<CodeLink>) -> Self {
+        Self::with_sources(folder, coordinators.into_iter().map(|link| Box::new(link) as _).collect())
+    }
+
+    /// Creates a cache that reaches the coordinators in any way.
+    pub fn with_sources(folder: PathBuf, coordinators: Vec<Box<dyn CodeSource>>) -> Self {
         Self(Arc::new(Inner { folder, coordinators, downloads: Mutex::default() }))
     }
 }
@@ -163,7 +181,7 @@ impl AttemptCode {
         DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
         let folder = folder.clone();
         tokio::task::spawn_blocking(move || evict(&folder, MAX_CACHE)).await.map_err(io::Error::other)??;
-        let mut connections: FuturesUnordered<_> = coordinators.iter().map(CodeLink::connect).collect();
+        let mut connections: FuturesUnordered<_> = coordinators.iter().map(|source| source.connect()).collect();
         let mut failure = "no coordinator is configured".to_owned();
         while let Some(connection) = connections.next().await {
             failure = match connection {

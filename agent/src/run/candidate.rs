@@ -8,7 +8,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use protocol::control::Price;
 use protocol::identity::Identity;
-use protocol::quic::{CODE_ALPN, CodeLink, Visitors, agent_config, client_config};
+use protocol::quic::{CODE_ALPN, Visitors, agent_config, client_config};
 use quinn::Endpoint;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -16,10 +16,11 @@ use tokio_util::task::TaskTracker;
 
 use super::certificates::Certificates;
 use super::connector::{self, Connector};
+use super::dialer::Dialer;
 use super::health::Health;
-use super::link;
 use super::nodes::{self, ListenError};
 use super::tokens::TokenIssuers;
+use super::websocket::WebSockets;
 use super::{Config, INBOX, KUBERNETES_INBOX, Kubernetes, Running, StartError, start_prepared};
 use crate::cluster::KubernetesInput;
 use crate::kube;
@@ -28,7 +29,7 @@ use crate::kube::federation::FederationId;
 use crate::kube::leadership::Leadership;
 use crate::kube::review::Reviewer;
 use crate::runtime::any::AnyRuntime;
-use crate::runtime::code::CodeCache;
+use crate::runtime::code::{CodeCache, CodeSource};
 use crate::runtime::kubernetes::KubernetesRuntime;
 use crate::runtime::process::{ProcessConfig, ProcessRuntime};
 use crate::runtime::{LOG_RETENTION, RuntimeEvent};
@@ -187,29 +188,26 @@ async fn prepare_agent(mut config: Config) -> Result<PreparedAgent, StartError> 
 }
 
 fn connectors(config: &Config, health: &Health) -> Result<Vec<Connector>, StartError> {
-    let endpoint =
-        link::endpoint(&config.coordinators).map_err(|cause| StartError::System { what: "QUIC socket", cause })?;
     let tls = agent_config(&config.credentials)?;
-    let connectors = config.coordinators.iter().map(|(replica, address)| Connector {
-        endpoint: endpoint.clone(),
-        config: tls.clone(),
-        credentials: config.credentials.clone(),
+    let websockets = WebSockets::new(&config.coordinator_urls)
+        .map_err(|error| StartError::System { what: "HTTPS client", cause: std::io::Error::other(error) })?;
+    let dialers = config.coordinators.iter().map(|(replica, address)| Dialer {
         replica: *replica,
         address: address.clone(),
-        health: health.clone(),
+        websockets: websockets.clone(),
+        config: tls.clone(),
+        credentials: config.credentials.clone(),
+        failures: Arc::default(),
     });
-    Ok(connectors.collect())
+    Ok(dialers.map(|dialer| Connector { dialer, health: health.clone() }).collect())
 }
 
 fn code_cache(folder: PathBuf, connectors: &[Connector], config: &Config) -> Result<CodeCache, StartError> {
     let tls = client_config(&config.credentials, CODE_ALPN)?;
-    let links = connectors.iter().map(|connector| CodeLink {
-        endpoint: connector.endpoint.clone(),
-        config: tls.clone(),
-        replica: connector.replica,
-        address: connector.address.clone(),
-    });
-    Ok(CodeCache::new(folder, links.collect()))
+    let source = |connector: &Connector| -> Box<dyn CodeSource> {
+        Box::new(Dialer { config: tls.clone(), ..connector.dialer.clone() })
+    };
+    Ok(CodeCache::with_sources(folder, connectors.iter().map(source).collect()))
 }
 
 impl PreparedAgent {

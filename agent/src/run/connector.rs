@@ -3,14 +3,13 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use protocol::ids::ReplicaId;
-use protocol::quic::{Address, ConnectFailed, Credentials, replica_server_name};
-use quinn::{ClientConfig, Connection, Endpoint};
+use protocol::control::Transport;
+use quinn::Connection;
 use tokio::time::Instant;
 
 use super::certificates::Certificates;
-use super::core::unix_now;
 use super::dial;
+use super::dialer::{Dialed, Dialer};
 use super::fault::Fault;
 use super::health::Health;
 
@@ -27,32 +26,41 @@ const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(300);
 /// The settings for connecting to a replica.
 #[derive(Clone)]
 pub struct Connector {
-    /// The socket.
-    pub endpoint: Endpoint,
-    /// The TLS configuration.
-    pub config: ClientConfig,
-    /// The agent's certificate.
-    pub credentials: Credentials,
-    /// The replica.
-    pub replica: ReplicaId,
-    /// Its address.
-    pub address: Address,
+    /// The replica, and the ways to it.
+    pub dialer: Dialer,
     /// Where the outcome is recorded.
     pub health: Health,
 }
 
 impl Connector {
-    /// Connects, passes the connection to `serve`, and reconnects forever.
-    pub async fn run<F: Future<Output = Fault>>(&self, serve: impl Fn(Connection) -> F) -> Infallible {
+    /// Connects, passes the connection to `serve`, and reconnects forever. A connection over a WebSocket is replaced
+    /// once UDP works, but not while `is_in_use` is true.
+    pub async fn run<F: Future<Output = Fault>>(
+        &self,
+        serve: impl Fn(Connection, Transport) -> F,
+        is_in_use: impl Fn() -> bool,
+    ) -> Infallible {
+        let record = |outcome| self.health.record_link(self.dialer.replica, outcome);
         let mut wait = RETRY.0;
-        let mut failures = 0;
+        let mut replacement = None;
         loop {
-            let fault = match self.connect(failures).await {
-                Ok(connection) => {
+            let dialed = match replacement.take() {
+                Some(connection) => Ok(Dialed { connection, transport: Transport::Udp }),
+                None => self.dialer.connect(|fault| record(Err(fault))).await,
+            };
+            let fault = match dialed {
+                Ok(Dialed { connection, transport }) => {
                     let began = Instant::now();
+                    let mut serving = std::pin::pin!(serve(connection.clone(), transport));
                     let fault = tokio::select! {
-                        fault = serve(connection.clone()) => fault,
-                        never = self.watch(&connection) => match never {},
+                        fault = &mut serving => fault,
+                        never = self.watch(&connection, transport) => match never {},
+                        better = self.replacement(&is_in_use), if !transport.is_udp() => {
+                            replacement = Some(better);
+                            connection.close(0u32.into(), b"returning to UDP");
+                            serving.await;
+                            continue;
+                        }
                     };
                     // A connection that ended at once was rejected, and probably will be again.
                     if began.elapsed() > RETRY.1 {
@@ -60,35 +68,32 @@ impl Connector {
                     }
                     fault
                 }
-                Err(error) => {
-                    failures += 1;
-                    self.explain(error)
-                }
+                Err(fault) => fault,
             };
-            self.health.record_link(self.replica, Err(fault));
+            record(Err(fault));
             tokio::time::sleep(wait).await;
             wait = (wait * 2).min(RETRY.1);
         }
     }
 
-    /// Explains an error of one of its connections.
-    pub fn explain(&self, error: impl Into<ConnectFailed>) -> Fault {
-        Fault::of(&error.into(), self.credentials.holder().ok().as_ref(), unix_now())
+    /// Returns a connection on UDP, at a time when nobody would notice the change.
+    async fn replacement(&self, is_in_use: impl Fn() -> bool) -> Connection {
+        loop {
+            let connection = self.dialer.return_to_udp().await;
+            if !is_in_use() {
+                return connection;
+            }
+        }
     }
 
-    async fn connect(&self, turn: usize) -> Result<Connection, ConnectFailed> {
-        let report = |fault| self.health.record_link(self.replica, Err(fault));
-        let address = dial::resolve(&self.address, turn, report).await?;
-        let name = replica_server_name(self.replica);
-        dial::handshake(self.endpoint.connect_with(self.config.clone(), address, &name)?, report).await
-    }
-
-    async fn watch(&self, connection: &Connection) -> Infallible {
+    async fn watch(&self, connection: &Connection, transport: Transport) -> Infallible {
+        let replica = self.dialer.replica;
         tokio::time::sleep(ESTABLISHED_AFTER + connection.rtt()).await;
         if connection.close_reason().is_none() {
-            self.health.record_link(self.replica, Ok(()));
+            self.health.record_transport(replica, transport);
+            self.health.record_link(replica, Ok(()));
         }
-        dial::watch_silence(connection, |outcome| self.health.record_link(self.replica, outcome)).await
+        dial::watch_silence(connection, |outcome| self.health.record_link(replica, outcome)).await
     }
 }
 
@@ -115,5 +120,5 @@ pub async fn stand_by(connectors: Vec<Connector>, certificates: Certificates) {
 
 async fn stay_connected(connector: Connector) -> Infallible {
     let connector = &connector;
-    connector.run(|connection| async move { connector.explain(connection.closed().await) }).await
+    connector.run(|connection, _| async move { connector.dialer.explain(connection.closed().await) }, || false).await
 }

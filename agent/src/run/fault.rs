@@ -37,6 +37,8 @@ pub enum Cause {
     Refused,
     /// The connection ended for another reason, such as a restart.
     Interrupted,
+    /// Neither UDP nor a WebSocket gets through.
+    NoWebSocket,
 }
 
 impl Cause {
@@ -54,6 +56,7 @@ impl Cause {
             Self::Incompatible => "incompatible",
             Self::Refused => "refused",
             Self::Interrupted => "interrupted",
+            Self::NoWebSocket => "no-websocket",
         }
     }
 
@@ -75,12 +78,20 @@ impl Cause {
             Self::Incompatible => "Check the port, and run the same or adjacent releases (docs/tasks/upgrade.md)",
             Self::Refused => "Resolve that reason; no restart is needed",
             Self::Interrupted => "If this keeps happening, read the log of the other end",
+            Self::NoWebSocket => {
+                "Check that it is running, and that HTTPS_PROXY, network policies and the ingress pass WebSockets to it"
+            }
         }
     }
 
     /// Returns true if an ordinary restart of the other end can cause it.
     pub(super) fn may_be_transient(self) -> bool {
-        matches!(self, Self::Unresolved | Self::NoAnswer | Self::Interrupted)
+        matches!(self, Self::Unresolved | Self::NoAnswer | Self::Interrupted | Self::NoWebSocket)
+    }
+
+    /// Returns true if another path to the same replica may work.
+    pub(super) fn is_of_path(self) -> bool {
+        self.may_be_transient() || matches!(self, Self::NoRoute | Self::WrongPeer | Self::OtherCa | Self::Incompatible)
     }
 }
 
@@ -98,6 +109,8 @@ impl fmt::Display for Fault {
         write!(f, "{}. {}", self.problem, self.cause.remedy())
     }
 }
+
+impl std::error::Error for Fault {}
 
 impl Fault {
     pub(super) fn new(cause: Cause, problem: impl AsRef<str>) -> Self {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use protocol::control::Transport;
 use protocol::ids::ReplicaId;
 use protocol::quic::Address;
 use protocol::workload::Framework;
@@ -47,6 +48,8 @@ pub struct LinkCondition {
     pub address: Address,
     /// Whether it is connected. `None` until the first attempt has an outcome.
     pub outcome: Option<Result<(), Fault>>,
+    /// What carries the connection, or has carried the last one.
+    pub transport: Transport,
     /// How often an established connection was lost.
     pub disconnects: u64,
     log: LogLimiter,
@@ -66,7 +69,8 @@ impl Condition {
 
 impl Health {
     pub(super) fn new(coordinators: &BTreeMap<ReplicaId, Address>) -> Self {
-        let link = |address| LinkCondition { address, outcome: None, disconnects: 0, log: LogLimiter::default() };
+        let transport = Transport::Udp;
+        let link = |address| LinkCondition { address, outcome: None, transport, disconnects: 0, log: LogLimiter::default() };
         let links = coordinators.iter().map(|(replica, address)| (*replica, link(address.clone()))).collect();
         Self(Arc::new(Mutex::new(Condition { links, ..Condition::default() })))
     }
@@ -91,6 +95,15 @@ impl Health {
         condition.queued_events = queued_events;
     }
 
+    pub(super) fn record_transport(&self, replica: ReplicaId, transport: Transport) {
+        let before = self.lock().links.get_mut(&replica).map(|link| std::mem::replace(&mut link.transport, transport));
+        match transport {
+            _ if before == Some(transport) => {}
+            Transport::Udp => tracing::info!("UDP to coordinator {replica} works again"),
+            Transport::WebSocket => tracing::info!("UDP does not reach coordinator {replica}, so a WebSocket is used"),
+        }
+    }
+
     /// Records the state of a connection, and logs it if it is news.
     pub(super) fn record_link(&self, replica: ReplicaId, outcome: Result<(), Fault>) {
         let mut condition = self.lock();
@@ -99,10 +112,12 @@ impl Health {
         link.outcome = Some(outcome.clone());
         let is_news = link.log.admits(outcome.as_ref().err().map(|fault| fault.cause), Instant::now());
         let address = link.address.clone();
+        let transport = link.transport;
         // Writing the log may block.
         drop(condition);
         match outcome {
-            Ok(()) if is_news => tracing::info!("connected to coordinator {replica} at {address}"),
+            Ok(()) if is_news && transport.is_udp() => tracing::info!("connected to coordinator {replica} at {address}"),
+            Ok(()) if is_news => tracing::info!("connected to coordinator {replica} over a WebSocket"),
             Ok(()) => {}
             Err(fault) => {
                 let cause = fault.cause.name();

@@ -2,18 +2,15 @@
 //! stream for each log and each connection to an attempt's page that the coordinator requests. The
 //! agent's own requests are in `tokens.rs`.
 
-use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use protocol::codec::IntegerLists;
-use protocol::control::{AgentMessage, AgentSetup, CoordinatorMessage, DiskState, Opening};
-use protocol::ids::ReplicaId;
+use protocol::control::{AgentMessage, AgentSetup, CoordinatorMessage, DiskState, Opening, Transport};
 use protocol::quic::{
-    Address, FrameError, accepts_facts, column_encoding, read_frame, read_known_frame, write_agent_frame,
+    FrameError, accepts_facts, column_encoding, read_frame, read_known_frame, write_agent_frame,
 };
-use quinn::{Connection, ConnectionError, Endpoint, RecvStream, SendStream};
+use quinn::{Connection, ConnectionError, RecvStream, SendStream};
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::TaskTracker;
 
@@ -58,46 +55,33 @@ pub struct Link {
     pub tasks: TaskTracker,
 }
 
-/// Opens a socket that can reach all of these addresses. A host name may later resolve to IPv4 or
-/// IPv6, so the socket supports both if the machine does.
-pub fn endpoint(coordinators: &BTreeMap<ReplicaId, Address>) -> std::io::Result<Endpoint> {
-    let (four, six) = (SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)), SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0)));
-    let all = |are: fn(SocketAddr) -> bool| coordinators.values().all(|address| address.number().is_some_and(are));
-    if all(|number| number.is_ipv4() && number.ip().is_loopback()) {
-        return Endpoint::client((Ipv4Addr::LOCALHOST, 0).into());
-    }
-    if all(|number| number.is_ipv4()) {
-        return Endpoint::client(four);
-    }
-    Endpoint::client(six).or_else(|_| Endpoint::client(four))
-}
-
 impl Link {
     /// Connects and serves, and reconnects forever.
     pub async fn run(self) -> Infallible {
-        self.connector.run(|connection| self.session(connection)).await
+        // Logs resume on a new connection, but commands and forwarded ports would break off.
+        self.connector.run(|connection, transport| self.session(connection, transport), || self.pages.has_open()).await
     }
 
-    async fn session(&self, connection: Connection) -> Fault {
+    async fn session(&self, connection: Connection, transport: Transport) -> Fault {
         let (send, receive) = match connection.open_bi().await {
             Ok(streams) => streams,
-            Err(error) => return self.connector.explain(error),
+            Err(error) => return self.connector.dialer.explain(error),
         };
-        let fault = self.serve(connection, send, receive).await;
-        let _ = self.inbox.send(CoreEvent::Input(Input::Disconnected { replica: self.connector.replica })).await;
+        let fault = self.serve(connection, transport, send, receive).await;
+        let _ = self.inbox.send(CoreEvent::Input(Input::Disconnected { replica: self.connector.dialer.replica })).await;
         fault
     }
 
     /// Serves a connection until it ends. Returns the reason.
-    async fn serve(&self, connection: Connection, send: SendStream, receive: RecvStream) -> Fault {
+    async fn serve(&self, connection: Connection, transport: Transport, send: SendStream, receive: RecvStream) -> Fault {
         let (queue, waiting) = mpsc::channel(QUEUE);
         let outbox = Outbox::new(waiting, self.facts.clone().filter(|_| accepts_facts(&connection)));
         // The core ends a connection by dropping its queue.
         let setups = queue.downgrade();
         // Also closes the connection when the agent stops, which ends all logs and pages on it.
         let _close_on_drop = CloseOnDrop(connection.clone());
-        let _registration = self.issuers.add(self.connector.replica, connection.clone());
-        if self.inbox.send(CoreEvent::LinkUp(self.connector.replica, queue)).await.is_err() {
+        let _registration = self.issuers.add(self.connector.dialer.replica, connection.clone());
+        if self.inbox.send(CoreEvent::LinkUp(self.connector.dialer.replica, queue)).await.is_err() {
             return Fault::new(Cause::Interrupted, "the agent is stopping");
         }
         let ended = tokio::select! {
@@ -105,7 +89,7 @@ impl Link {
                         Ok(ended) => ended,
                         Err(Refused(reason)) => return Fault::refused(&reason),
                     },
-                    never = self.report_setup(setups) => match never {},
+                    never = self.report_setup(setups, transport) => match never {},
                     ended = write(send, outbox, column_encoding(&connection)) => ended,
                     ended = self.serve_streams(&connection) => ended,
                     fault = self.certificates.serve(&connection) => match fault.cause {
@@ -116,11 +100,11 @@ impl Link {
         // The end of the connection may overtake the message with its reason.
         match connection.close_reason() {
             None | Some(ConnectionError::LocallyClosed) => Fault::new(Cause::Interrupted, ended),
-            Some(error) => self.connector.explain(error),
+            Some(error) => self.connector.dialer.explain(error),
         }
     }
 
-    async fn report_setup(&self, queue: mpsc::WeakSender<AgentMessage>) -> Infallible {
+    async fn report_setup(&self, queue: mpsc::WeakSender<AgentMessage>, transport: Transport) -> Infallible {
         let mut reported = None;
         loop {
             tokio::time::sleep(SETUP_INTERVAL).await;
@@ -128,6 +112,7 @@ impl Link {
                 renewed_by: self.certificates.renewed_by(),
                 lacks_policies: *self.lacks_policies.borrow(),
                 disk: *self.disk.borrow(),
+                transport,
                 failed_orders: match &self.runtime {
                     AnyRuntime::Kubernetes(runtime) => runtime.failed_node_orders(),
                     AnyRuntime::Process(_) => vec![],
@@ -142,14 +127,14 @@ impl Link {
 
     async fn read(&self, connection: &Connection, stream: RecvStream) -> Result<String, Refused> {
         let mut stream = tokio::io::BufReader::new(stream);
-        let ignored = |kind| tracing::warn!(replica = %self.connector.replica, %kind, "ignored an unknown message of a coordinator");
+        let ignored = |kind| tracing::warn!(replica = %self.connector.dialer.replica, %kind, "ignored an unknown message of a coordinator");
         loop {
             match read_known_frame::<CoordinatorMessage>(&mut stream, ignored).await {
                 Ok(Some(message)) => {
                     if let CoordinatorMessage::Refused { reason } = message {
                         return Err(Refused(reason));
                     }
-                    let input = Input::FromCoordinator { replica: self.connector.replica, message };
+                    let input = Input::FromCoordinator { replica: self.connector.dialer.replica, message };
                     if self.inbox.send(CoreEvent::Input(input)).await.is_err() {
                         return Ok("shutting down".into());
                     }
@@ -157,7 +142,7 @@ impl Link {
                 Ok(None) => return Ok("the coordinator ended it".into()),
                 Err(error) => {
                     if let FrameError::Codec(wrong) = &error {
-                        tracing::error!(replica = %self.connector.replica, %wrong, "received an invalid message from a coordinator");
+                        tracing::error!(replica = %self.connector.dialer.replica, %wrong, "received an invalid message from a coordinator");
                         connection.close(0u32.into(), wrong.to_string().as_bytes());
                     }
                     return Ok(error.to_string());
@@ -208,27 +193,4 @@ async fn write(mut stream: SendStream, mut outbox: Outbox, columns: IntegerLists
         }
     }
     "this end fell too far behind".into()
-}
-
-#[cfg(test)]
-#[allow(clippy::unwrap_used)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn bind_address_suits_all_coordinator_addresses() {
-        let of = |addresses: &[&str]| {
-            let all = addresses.iter().zip(1..).map(|(address, id)| (ReplicaId(id), address.parse().unwrap()));
-            endpoint(&all.collect()).unwrap().local_addr().unwrap()
-        };
-        assert!(of(&["127.0.0.1:1", "127.0.0.2:1"]).ip().is_loopback());
-        let four = of(&["127.0.0.1:1", "10.0.0.1:1"]);
-        assert!(four.is_ipv4() && four.ip().is_unspecified());
-        // A name may resolve to either kind.
-        let six = Endpoint::client("[::]:0".parse().unwrap()).is_ok();
-        for named in [&["10.0.0.1:1", "coordinator-2:1"], &["10.0.0.1:1", "[fd00::1]:1"]] {
-            let own = of(named);
-            assert!(own.ip().is_unspecified() && own.is_ipv6() == six, "{own}");
-        }
-    }
 }

@@ -9,6 +9,7 @@ mod connector;
 mod cordons;
 pub(crate) mod core;
 mod dial;
+mod dialer;
 mod disk;
 mod fault;
 mod health;
@@ -23,6 +24,7 @@ mod pages;
 #[cfg(test)]
 mod tests;
 mod tokens;
+mod websocket;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -59,6 +61,7 @@ pub use agent_runtime::logs::LogLimits;
 pub use candidate::{PreparedAgent, prepare};
 pub use fault::{Cause, Fault};
 pub use health::{Condition, Health, LinkCondition};
+pub use websocket::{BadUrl, CoordinatorUrl};
 
 /// The configuration of an agent process.
 pub struct Config {
@@ -71,6 +74,8 @@ pub struct Config {
     pub credentials: Credentials,
     /// The addresses of the coordinators.
     pub coordinators: BTreeMap<ReplicaId, Address>,
+    /// The addresses of their API, for WebSockets where UDP does not get through.
+    pub coordinator_urls: Vec<CoordinatorUrl>,
     /// The folder of its journal and its attempts. Not used with Kubernetes, which stores both.
     pub data_dir: PathBuf,
     /// The folder of cached Python environments.

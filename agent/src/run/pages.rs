@@ -35,6 +35,11 @@ impl Pages {
         self.0.lock().expect("no holder of this lock panics")
     }
 
+    /// Returns true if any tunnel is open.
+    pub(super) fn has_open(&self) -> bool {
+        !self.lock().is_empty()
+    }
+
     fn acquire(&self, attempt: AttemptId, is_of_admin: bool) -> Result<ConnectionSlot, String> {
         let mut taken = self.lock();
         let of_attempt = taken.get(&attempt).copied().unwrap_or(0);

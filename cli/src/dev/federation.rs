@@ -173,6 +173,7 @@ impl Federation {
             runtime_dir: agent::runtime::process::default_runtime_dir(),
             guard: guard()?,
             job_users: JobUsers::Agent,
+            coordinator_urls: vec![],
             log_limits: Default::default(),
             node,
             listen_nodes: None,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use agent::listen;
 use agent::node::NodeConfig;
-use agent::run::LogLimits;
+use agent::run::{CoordinatorUrl, LogLimits};
 use agent::runtime::process::{JobUsers, default_cache_dir, default_runtime_dir};
 use anyhow::Context;
 use protocol::ids::{ClusterName, NodeName};
@@ -41,6 +41,10 @@ pub struct Args {
     /// A coordinator replica; repeat it for each. Host names are resolved for every connection
     #[arg(long = "coordinator", value_name = "ID=HOST:PORT", required = true)]
     pub coordinators: Vec<Peer>,
+    /// The address of the coordinators' API, or several separated by commas. While UDP does not get through, the agent
+    /// connects there with WebSockets, through HTTPS_PROXY if that is set
+    #[arg(long = "coordinator-url", value_name = "URL", env = "TIDEWATER_AGENT_COORDINATOR_URL", value_delimiter = ',')]
+    pub coordinator_urls: Vec<CoordinatorUrl>,
     /// Measure this machine's GPUs as this node of the cluster
     #[arg(long, value_name = "NAME")]
     pub measure_as: Option<NodeName>,
@@ -150,6 +154,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         nodes: if kubernetes.is_some() { vec![] } else { cluster.declared()? },
         credentials: crate::dev::federation::credentials(&args.identity)?,
         coordinators: by_id(args.coordinators)?,
+        coordinator_urls: args.coordinator_urls,
         data_dir: args.data_dir.unwrap_or_default(),
         cache_dir,
         runtime_dir,

@@ -59,6 +59,7 @@ use coordinator::code::CodeStore;
 use coordinator::handle::{Consistency, Handle, View};
 use coordinator::identity::workload_tokens::IssuerUrl;
 use coordinator::run::{Installation, Running};
+use coordinator::transport::Relay;
 use history::Samples;
 use history::logs::{Backlog, LogStore};
 
@@ -86,6 +87,8 @@ pub struct Settings {
     pub installation: Option<Installation>,
     /// The store for uploaded code; with `None`, workloads with code are refused.
     pub code: Option<CodeStore>,
+    /// The relay for agents without UDP; with `None`, their WebSockets are refused.
+    pub relay: Option<Relay>,
     /// The measurements of the past.
     pub samples: Samples,
     /// The logs of ended attempts; with `None`, only their agents have them.
@@ -116,6 +119,7 @@ impl Settings {
             gate: None,
             installation: None,
             code: None,
+            relay: None,
             samples,
             logs: None,
             log_backlog: None,
@@ -314,6 +318,7 @@ pub fn serve_beside_with(
     let (handle, issuer) = (running.handle.clone(), running.workload_issuer.clone());
     let installation = Some(running.installation.clone());
     let code = Some(running.code.clone());
+    let relay = Some(running.relay.clone());
     let samples = Samples::open(&running.installation.data_dir);
     running.spawn_beside(|stopping| past::sampler::run(handle.clone(), samples.clone(), stopping));
     let (collecting, log_backlog) = history::logs::collect(handle.clone(), logs.clone());
@@ -325,6 +330,7 @@ pub fn serve_beside_with(
             gate: listeners.gate,
             installation,
             code,
+            relay,
             logs: Some(logs),
             log_backlog: Some(log_backlog),
             issuer,

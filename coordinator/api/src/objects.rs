@@ -11,7 +11,7 @@ use protocol::api::{
     MomentStatus, NodeStatus, ServingStatus, SizeStatus, TaskOf, WorkloadObject, WorkloadStatus,
 };
 use protocol::capacity::DeviceState;
-use protocol::control::{AttemptState, ClusterInfo, DiskState, GroupPlacement};
+use protocol::control::{AgentSetup, AttemptState, ClusterInfo, DiskState, GroupPlacement};
 use protocol::identity::Identity;
 use protocol::ids::{ClusterName, NodeName, Region, Uid, WorkloadKey, WorkloadName};
 use protocol::placement::members;
@@ -288,6 +288,7 @@ pub fn cluster(view: &View<'_>, cluster: &Cluster, tenant: Option<&Session>) -> 
             certificate_warning: certificate_warning(view, name),
             policy_warning: policy_warning(view, name),
             disk_warning: disk_warning(view, name),
+            transport: setup_of(view, name).map(|setup| setup.transport),
             gpu_warnings: view
                 .capacity
                 .clusters
@@ -321,8 +322,11 @@ fn certificate_warning(view: &View<'_>, cluster: &ClusterName) -> Option<String>
 
 /// Returns how full the disk of a cluster's agent is, while that is connected.
 pub(crate) fn disk_state(view: &View<'_>, cluster: &ClusterName) -> DiskState {
-    let setup = view.status.agent_setups.get(cluster).filter(|_| view.agents.contains_key(cluster));
-    setup.map(|setup| setup.disk).unwrap_or_default()
+    setup_of(view, cluster).map(|setup| setup.disk).unwrap_or_default()
+}
+
+fn setup_of<'v>(view: &'v View<'_>, cluster: &ClusterName) -> Option<&'v AgentSetup> {
+    view.status.agent_setups.get(cluster).filter(|_| view.agents.contains_key(cluster))
 }
 
 fn disk_warning(view: &View<'_>, cluster: &ClusterName) -> Option<String> {

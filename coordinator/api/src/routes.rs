@@ -9,7 +9,7 @@ use axum::routing::{MethodFilter, on};
 use protocol::access::Role::{self, Admin, Operator, Submitter, Viewer};
 
 use self::Needs::{Everywhere, InNamespace, Nothing, SignIn, Somewhere};
-use crate::fleet::nodes;
+use crate::fleet::{nodes, relay};
 use crate::operations::{retention, revocations, upgrade, upkeep};
 use crate::sign_in::{audit, identity, tokens, web};
 use crate::workloads::{bulk, enter, forecast};
@@ -215,6 +215,7 @@ fn of_coordinators(routes: Routes) -> Routes {
         .on("GET /revocations", ("list", "revocations"), Everywhere(Viewer), revocations::get)
         .on("POST /revocations", ("create", "revocations"), Everywhere(Admin), revocations::post)
         .on("GET /metrics", ("get", "metrics"), Everywhere(Viewer), metrics::negotiate)
+        .on("GET /agents/quic/{name}", ("connect", "agents"), Nothing, relay::get)
         .on("GET /healthz", ("get", "health"), Nothing, health::healthz)
         .on("GET /readyz", ("get", "health"), Nothing, health::readyz)
         .on(&format!("GET {}", issuer::CONFIGURATION), ("get", "keys"), Nothing, issuer::configuration)

@@ -30,7 +30,7 @@ use crate::identity::renewal::RenewalIssuer;
 use crate::identity::workload_tokens::{self, Issuer, IssuerUrl, KeyError};
 use crate::raft::{Driver, DriverConfig, Store, driver, store};
 use crate::replica::{Fatal, Replica, Settings, StorageLimits};
-use crate::transport::{Certificates, INBOX_CAPACITY, PeerLinks, Services, accept, follow_revocations};
+use crate::transport::{Certificates, INBOX_CAPACITY, PeerLinks, Relay, Services, accept, follow_revocations};
 pub use log_writer::LogWriter;
 
 /// The configuration of a coordinator.
@@ -125,6 +125,8 @@ pub struct Running {
     pub installation: Installation,
     /// Its store for uploaded code.
     pub code: CodeStore,
+    /// Its relay for agents without UDP.
+    pub relay: Relay,
     endpoint: Endpoint,
     stop: CancellationToken,
     tasks: TaskTracker,
@@ -212,7 +214,8 @@ fn start_replica(config: Config) -> Result<Running, StartError> {
     tasks.spawn(follow_revocations(handle.clone(), revocations, stop.clone()));
     tasks.spawn(certificates.clone().keep_own(inbox.clone(), stop.clone()));
     tasks.spawn(stop.clone().run_until_cancelled_owned(Box::pin(code.clone().maintain())));
-    let services = Services { issuer, code: Some(code.clone()) };
+    let relay = Relay::new(config.id, quic, config.peers);
+    let services = Services { issuer, code: Some(code.clone()), relay: Some(relay.clone()) };
     tasks.spawn(accept(endpoint.clone(), voters, inbox, services, certificates, tasks.clone(), stop.clone()));
     tracing::info!(id = %config.id, %quic, "coordinator started");
     let workload_issuer = config.workload_issuer;
@@ -223,6 +226,7 @@ fn start_replica(config: Config) -> Result<Running, StartError> {
         workload_issuer,
         installation,
         code,
+        relay,
         endpoint,
         stop,
         tasks,

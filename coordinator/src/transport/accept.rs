@@ -12,7 +12,7 @@ use quinn::{Connection, Endpoint, Incoming, VarInt};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::{Certificates, Inbox, agents, peers};
+use super::{Certificates, Inbox, Relay, agents, peers};
 use crate::code::CodeStore;
 use crate::identity::workload_tokens::Issuer;
 use crate::sessions::SessionId;
@@ -29,6 +29,8 @@ pub struct Services {
     pub issuer: Option<Arc<Issuer>>,
     /// The store of uploaded code.
     pub code: Option<CodeStore>,
+    /// The relay of WebSockets, which waits for the proofs of their clients.
+    pub relay: Option<Relay>,
 }
 
 /// Accepts connections until cancelled.
@@ -69,7 +71,7 @@ async fn handle_connection(
     incoming: Incoming,
     voters: &BTreeSet<ReplicaId>,
     inbox: Inbox,
-    Services { issuer, code }: Services,
+    Services { issuer, code, relay }: Services,
     certificates: &Certificates,
     sessions: &AtomicU64,
 ) {
@@ -87,6 +89,9 @@ async fn handle_connection(
         Err(error) => return refuse(&connection, &error.to_string()),
     };
     let served = async {
+        if let (Some(relay), Identity::Cluster(cluster)) = (&relay, &holder.identity) {
+            relay.prove(from, cluster);
+        }
         match (alpn.as_deref(), &holder.identity) {
             (Some(PEER_ALPN), Identity::Replica(id)) if voters.contains(id) => {
                 peers::serve(connection.clone(), *id, inbox).await;

@@ -10,6 +10,7 @@ mod certificates;
 mod code;
 mod pages;
 mod peers;
+mod relay;
 #[cfg(test)]
 mod tests;
 mod tokens;
@@ -25,6 +26,7 @@ pub use agents::{AgentLink, read_log};
 pub use certificates::{Certificates, follow_revocations};
 pub use pages::open_page;
 pub use peers::PeerLinks;
+pub use relay::{Relay, RelayClient, RelayError};
 
 /// A message from the transport to the core.
 pub enum TransportEvent {

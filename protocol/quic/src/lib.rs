@@ -16,6 +16,7 @@ mod restart;
 mod stream;
 mod tls;
 mod trust;
+pub mod websocket;
 
 pub use address::{Address, AddressError};
 pub use code::{CodeLink, request_code};

@@ -66,7 +66,7 @@ pub fn check(subject: &str, (status, response): &Reading, survey: &mut Survey) {
 
 fn link_finding(LinkStatus { replica, address, .. }: &LinkStatus, fault: &LinkFault) -> Finding {
     let check = match fault.cause.as_str() {
-        "unresolved" | "no-route" | "no-answer" | "wrong-peer" => Check::Udp,
+        "unresolved" | "no-route" | "no-answer" | "no-websocket" | "wrong-peer" => Check::Udp,
         "other-ca" | "expired" | "revoked" => Check::Certificates,
         "not-yet-valid" => Check::Clocks,
         "incompatible" => Check::Versions,

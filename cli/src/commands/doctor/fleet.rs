@@ -126,6 +126,10 @@ fn setup(status: &ClusterStatus) -> impl Iterator<Item = Finding> {
             .as_deref()
             .map(split_remedy)
             .map(|(problem, remedy)| Check::Storage.warning(problem, remedy)),
+        status.transport.filter(|transport| !transport.is_udp()).map(|_| {
+            let remedy = "Everything works, but long logs are slower. The agent returns to UDP once that gets through";
+            Check::Udp.note("the cluster is connected over a WebSocket instead of UDP", remedy)
+        }),
         status.policy_warning.is_some().then(findings::no_policies),
         status.gpus.keys().any(Sku::is_unknown).then(findings::unknown_model),
         (!status.frameworks.contains(&Framework::Ray)).then(no_ray),

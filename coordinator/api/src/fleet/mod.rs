@@ -6,4 +6,5 @@ pub mod cordons;
 pub(crate) mod gpu_warnings;
 pub mod nodes;
 pub mod quarantines;
+pub(crate) mod relay;
 pub mod supply;

@@ -1,4 +1,4 @@
-//! Sends a stream of text to a client that asks for a WebSocket.
+//! Accepts a WebSocket, and sends a stream of text over one.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -6,7 +6,8 @@ use std::time::Duration;
 use axum::extract::Request;
 use axum::response::Response;
 use futures_util::{SinkExt, Stream, StreamExt, TryStreamExt};
-use tokio::io::{AsyncRead, AsyncWrite};
+use hyper::upgrade::Upgraded;
+use hyper_util::rt::TokioIo;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
@@ -16,12 +17,15 @@ use tokio_tungstenite::tungstenite::{Error, Message};
 use crate::Api;
 use crate::workloads::tunnel::Upgrade;
 
-/// The largest message of a client, in bytes. They only send pings.
+/// The largest message of a client, in bytes. They only send pings and QUIC's packets.
 const MAX_RECEIVED: usize = 4096;
 /// The time between pings, which keep proxies from closing a silent connection.
 const PING_INTERVAL: Duration = Duration::from_secs(20);
 /// The time that a client has to confirm the end.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// An open WebSocket.
+pub(crate) type Socket = WebSocketStream<TokioIo<Upgraded>>;
 
 /// A request for a WebSocket.
 pub(crate) struct WebSocket {
@@ -45,23 +49,33 @@ impl WebSocket {
     ) -> Response {
         let user = api.clone();
         let messages = messages.inspect_ok(move |text| user.count_sent(text.len()));
-        self.upgrade.run(api, &[("sec-websocket-accept", Some(self.accept))], |connection| async {
-            if let Err(error) = forward(connection, messages).await {
+        self.run(api, |socket| async {
+            if let Err(error) = forward(socket, messages).await {
                 tracing::debug!(%error, "a WebSocket broke off");
             }
+        })
+    }
+
+    /// Responds with status 101, and uses the WebSocket until the replica stops or the session ends.
+    pub fn run<F: Future<Output = ()> + Send>(
+        self,
+        api: Api,
+        speak: impl FnOnce(Socket) -> F + Send + 'static,
+    ) -> Response {
+        self.upgrade.run(api, &[("sec-websocket-accept", Some(self.accept))], |connection| async {
+            let config = WebSocketConfig::default()
+                .read_buffer_size(MAX_RECEIVED)
+                .max_frame_size(Some(MAX_RECEIVED))
+                .max_message_size(Some(MAX_RECEIVED));
+            speak(WebSocketStream::from_raw_socket(connection, Role::Server, Some(config)).await).await;
         })
     }
 }
 
 async fn forward<E>(
-    connection: impl AsyncRead + AsyncWrite + Unpin,
+    mut socket: Socket,
     messages: impl Stream<Item = Result<String, E>>,
 ) -> Result<(), Error> {
-    let config = WebSocketConfig::default()
-        .read_buffer_size(MAX_RECEIVED)
-        .max_frame_size(Some(MAX_RECEIVED))
-        .max_message_size(Some(MAX_RECEIVED));
-    let mut socket = WebSocketStream::from_raw_socket(connection, Role::Server, Some(config)).await;
     let mut messages = pin!(messages);
     let mut pings = tokio::time::interval_at(tokio::time::Instant::now() + PING_INTERVAL, PING_INTERVAL);
     loop {

@@ -263,6 +263,9 @@ pub struct ClusterStatus {
     /// What follows and what to do, if its agent's disk is nearly full.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_warning: Option<String>,
+    /// How its agent reaches the replica that has answered, while it is connected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transport: Option<crate::control::Transport>,
     /// The cordon, if somebody set one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cordon: Option<CordonStatus>,

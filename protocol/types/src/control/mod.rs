@@ -28,7 +28,7 @@ use crate::readings::NodeReadings;
 use crate::resources::Resources;
 use crate::sku::Sku;
 use crate::workload::{Features, Framework, NativeManifest, Task, WorkloadSpec};
-pub use setup::{AgentSetup, DiskState};
+pub use setup::{AgentSetup, DiskState, Transport};
 pub use streams::{LogRequest, NO_LOG, NO_WORKER_LOG, Opening, PageAnswer, PageRequest};
 
 /// A cluster's description of itself.

@@ -22,6 +22,28 @@ pub struct AgentSetup {
     #[n(3, default)]
     #[serde(default, skip_serializing_if = "DiskState::has_room")]
     pub disk: DiskState,
+    /// What carries this connection.
+    #[n(4, default)]
+    #[serde(default, skip_serializing_if = "Transport::is_udp")]
+    pub transport: Transport,
+}
+
+/// What carries the packets of an agent's QUIC connection.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, Record)]
+#[serde(rename_all = "lowercase")]
+pub enum Transport {
+    /// UDP, to the replica's own address.
+    #[default]
+    Udp,
+    /// A WebSocket, to the address of the API.
+    WebSocket,
+}
+
+impl Transport {
+    /// Returns true for UDP.
+    pub fn is_udp(&self) -> bool {
+        *self == Self::Udp
+    }
 }
 
 /// How full an agent's disk is.

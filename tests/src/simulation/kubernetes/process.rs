@@ -100,6 +100,7 @@ fn config(federation: usize, can_grow: bool) -> Config {
         cache_dir: PathBuf::new(),
         runtime_dir: PathBuf::new(),
         guard: vec![],
+        coordinator_urls: vec![],
         log_limits: Default::default(),
         job_users: JobUsers::Agent,
         node: None,

@@ -235,14 +235,17 @@ impl Reading {
             }
             if let Some(log) = self.open.get_mut(&member) {
                 log.reader.refresh(segments);
-                log.reader.stop_at_current_end();
             } else {
                 let name = self.named.then_some(member.as_str());
                 let mut reader = MemberReader::new(&self.record.path("logs"), segments);
                 reader.seek(&self.hints, name.unwrap_or_default())?;
-                reader.stop_at_current_end();
                 let lines = LinePrefix::of_member(name, self.has_times, self.follow);
                 self.open.insert(member.clone(), OpenLog { reader, lines });
+            }
+            match self.open.get_mut(&member) {
+                Some(log) if self.is_last_round => log.reader.stop_at_current_end(),
+                Some(log) => log.reader.stop_at_last_output(),
+                None => {}
             }
             self.turns.push_back(member);
         }

@@ -19,6 +19,8 @@ const CHUNK: u64 = 64 * 1024;
 /// The middle of a log is skipped only if the log has this many times the size of its excerpt. Otherwise the
 /// coordinator can count the lines that it omits.
 const LONG_LOG: u64 = 4;
+/// The bytes of a progress bar that a tail includes.
+const MAX_BAR: u64 = 1 << 20;
 
 /// A position in a member's log. It holds no file open. All its functions block briefly.
 #[derive(Debug)]
@@ -50,6 +52,12 @@ impl MemberReader {
     /// Leaves out what is written from now on, because a job may write faster than its log is read.
     pub fn stop_at_current_end(&mut self) {
         self.end = self.length();
+    }
+
+    /// Like [`Self::stop_at_current_end`], but leaves out a gap that is still growing, so that it gets only one note.
+    pub fn stop_at_last_output(&mut self) {
+        let ends = self.segments.iter().rev().map(|segment| (segment.offset, segment.length()));
+        self.end = ends.into_iter().find(|(_, length)| *length > 0).map_or(0, |(offset, length)| offset + length);
     }
 
     /// Returns the number of bytes that the member has written.
@@ -156,9 +164,28 @@ impl MemberReader {
             let Some(earlier) = marks.before(marks.search(|mark| mark.time_ns < time_ns)?)? else { continue };
             self.offset = earlier.end.max(segment.offset + 1);
             self.drops_line = self.bytes(segment, self.offset - 1..self.offset)? != b"\n";
+            if self.drops_line
+                && let Some(offset) = self.next_update(segment, marks)?
+            {
+                self.offset = offset;
+                self.drops_line = false;
+            }
             break;
         }
         Ok(())
+    }
+
+    /// Returns where a progress bar, which is one line for hours, is next redrawn. No real line may begin at the time of
+    /// the current offset, because the positions of that time count from such a line.
+    fn next_update(&self, segment: &Segment, marks: Marks) -> io::Result<Option<u64>> {
+        let next: Vec<Mark> = marks.from(self.offset)?.take(2).collect::<io::Result<_>>()?;
+        let Some(own) = next.first().filter(|own| next.get(1).is_none_or(|later| later.time_ns > own.time_ns)) else {
+            return Ok(None);
+        };
+        let start = self.offset - 1;
+        let bytes = self.bytes(segment, start..own.end.min(start + MAX_BAR))?;
+        let is_within_line = start + bytes.len() as u64 == own.end && !bytes.contains(&b'\n');
+        Ok(memchr::memchr(b'\r', &bytes).filter(|_| is_within_line).map(|at| start + at as u64 + 1))
     }
 
     /// Returns the time of the first of the last lines, or `None` if the log has no more than these.
@@ -166,11 +193,21 @@ impl MemberReader {
         let mut wanted = lines.max(1);
         // The last byte belongs to the last line, even if it is a newline.
         let last = self.length().saturating_sub(1);
+        let mut line_end = last;
         for segment in self.segments.iter().rev() {
             let mut end = last.min(segment.offset + segment.length());
             while end > segment.offset {
                 let start = end.saturating_sub(CHUNK).max(segment.offset);
-                for position in memchr::memrchr_iter(b'\n', &self.bytes(segment, start..end)?) {
+                let bytes = self.bytes(segment, start..end)?;
+                // The start of a long progress bar is of no use, and its distance would decide the cost.
+                if line_end.saturating_sub(end) > MAX_BAR
+                    && !bytes.contains(&b'\n')
+                    && let Some(position) = memchr::memrchr(b'\r', &bytes)
+                {
+                    return self.time_at(start + position as u64);
+                }
+                for position in memchr::memrchr_iter(b'\n', &bytes) {
+                    line_end = start + position as u64;
                     wanted -= 1;
                     if wanted == 0 {
                         return self.time_at(start + position as u64);

@@ -1,4 +1,5 @@
 //! The files of a member's log: `MEMBER.log` and `MEMBER.times`, and then `MEMBER.log.OFFSET` and `MEMBER.times.OFFSET`.
+//! The length of the sparse file `MEMBER.end` is the end of a gap for which no segment could be created.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -29,7 +30,12 @@ impl Segment {
     }
 }
 
-/// Returns the segments of all members in a folder, in order.
+/// Returns the file whose length is the end of a member's last gap.
+pub(super) fn end_file(folder: &Path, member: &str) -> PathBuf {
+    folder.join(format!("{member}.end"))
+}
+
+/// Returns the segments of all members in a folder, in order. The last one of a log that ends in a gap may have no files.
 pub fn list(folder: &Path) -> io::Result<BTreeMap<String, Vec<Segment>>> {
     let mut members: BTreeMap<String, Vec<Segment>> = BTreeMap::new();
     for entry in std::fs::read_dir(folder)? {
@@ -40,7 +46,13 @@ pub fn list(folder: &Path) -> io::Result<BTreeMap<String, Vec<Segment>>> {
             members.entry(member.to_owned()).or_default().push(Segment::of(folder, member, offset));
         }
     }
-    members.values_mut().for_each(|segments| segments.sort_by_key(|segment| segment.offset));
+    for (member, segments) in &mut members {
+        segments.sort_by_key(|segment| segment.offset);
+        let end = std::fs::symlink_metadata(end_file(folder, member)).map_or(0, |metadata| metadata.len());
+        if end > 0 && segments.last().is_some_and(|last| last.offset + last.length() < end) {
+            segments.push(Segment::of(folder, member, end));
+        }
+    }
     Ok(members)
 }
 

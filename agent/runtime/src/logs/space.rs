@@ -10,10 +10,14 @@ use std::time::{Duration, Instant};
 
 use protocol::control::DiskState;
 
+use super::LogWriter;
+
 /// The file in which writers find the current limit of an attempt. Guards outlive the agent, so they can't ask it.
 pub const LIMIT_FILE: &str = "log-limit";
 /// The time in which the coordinators usually copy the logs of an ended attempt.
 const COPY_TIME: Duration = Duration::from_secs(300);
+/// The size below which a log that may not be copied yet is not shortened.
+const MIN_SHARE: u64 = 256 * 1024;
 const MIB: u64 = 1 << 20;
 
 /// The limits on an agent's logs, in bytes.
@@ -121,13 +125,22 @@ impl LogSpace {
         if size <= room && short_log.is_none() {
             return;
         }
+        let is_recent = |since: &Instant| since.elapsed() < COPY_TIME;
+        let mut recent = Vec::from_iter(self.ended.values().filter(|(_, since)| is_recent(since)).map(|(size, _)| *size));
+        let share = fair_share(&mut recent, room).max(MIN_SHARE);
+        // The coordinators may lack these, so they lose their middle before any is deleted.
+        for (path, (own, _)) in self.ended.iter_mut().filter(|(_, (own, since))| *own > share && is_recent(since)) {
+            LogWriter::open(path, &self.folder.join(LIMIT_FILE)).shorten_to(share);
+            let left = size_of(path);
+            size = size - std::mem::replace(own, left) + left;
+        }
         let mut victims = Vec::from_iter(self.ended.iter_mut());
         victims.sort_by_cached_key(|(_, (size, since))| (since.elapsed() < COPY_TIME, Reverse(*size)));
         for (path, (own, since)) in victims {
             let frees_disk = short_log.is_some_and(|short| *own > short) && since.elapsed() >= COPY_TIME;
             if *own > 0 && (size > room || frees_disk) {
                 match fs::remove_dir_all(path).or_else(|_| fs::remove_file(path)) {
-                    Ok(()) => tracing::info!(path = %path.display(), "deleted logs early, for lack of space"),
+                    Ok(()) => tracing::warn!(path = %path.display(), "deleted logs early, for lack of space"),
                     Err(error) => tracing::warn!(path = %path.display(), %error, "logs can't be deleted"),
                 }
                 size -= std::mem::take(own);

@@ -190,3 +190,42 @@ fn total_is_kept_at_the_cost_of_the_longest_logs() {
     assert_eq!(all.map(|logs| logs.path.exists()), [true, false, true, true, true, true]);
     assert_eq!(read_limit(&folder.path().join(LIMIT_FILE)), Some(192 * KIB));
 }
+
+#[test]
+fn gap_at_the_end_is_noted_although_no_file_can_be_created() {
+    let mut logs = Logs::with_limit(1024 * KIB);
+    logs.write("w-0", 0..2);
+    // Folders in place of its files fail as a full XFS does.
+    let marks = Segment::of(logs.folder.path(), "w-0", 0).marks;
+    std::fs::remove_file(&marks).unwrap();
+    std::fs::create_dir(marks).unwrap();
+    std::fs::create_dir(Segment::of(logs.folder.path(), "w-0", lines(0..4).len() as u64).marks).unwrap();
+    logs.write("w-0", 2..4);
+    let mut reader = MemberReader::new(logs.folder.path(), list(logs.folder.path()).unwrap()["w-0"].clone());
+    assert_eq!(rest_of(&mut reader, false), lines(0..2) + "[bytes of this log that are not kept: 14]\n");
+}
+
+#[test]
+fn since_and_tail_show_the_end_of_a_progress_bar() {
+    let mut logs = Logs::with_limit(256 * 1024 * KIB);
+    let update = |step: u64| format!("\r{step:>1000}");
+    (0..8_000).for_each(|step| logs.writer.append("w-0", &[(START_NS + step, update(step).as_bytes())]));
+    let since = logs.read("w-0", LogHints { since_ns: Some(START_NS + 7_998), ..LogHints::default() });
+    assert_eq!(format!("\r{since}"), update(7_998) + &update(7_999));
+    let tail = logs.read("w-0", LogHints { tail: Some(1), ..LogHints::default() });
+    assert!(tail.ends_with(&update(7_999)) && tail.len() < 1_500_000, "{}", tail.len());
+}
+
+#[test]
+fn logs_that_may_not_be_copied_yet_lose_only_their_middle() {
+    let mut all = Vec::from_iter((0..3).map(|_| Logs::with_limit(64 * 1024 * KIB)));
+    all.iter_mut().for_each(|logs| logs.write("w-0", 0..30_000));
+    let ended = Vec::from_iter(all.iter().map(|logs| AttemptLogs { path: logs.folder.path().into(), is_live: false }));
+    let folder = tempfile::tempdir().unwrap();
+    LogSpace::new(folder.path().into(), LogLimits { total: 3 * 1024 * KIB, ..LogLimits::default() }).keep_limits(&ended).unwrap();
+    for logs in &all {
+        let log = logs.read("w-0", LogHints::default());
+        assert!(log.starts_with("line 0\n") && log.contains("not kept"), "{}", &log[..100]);
+        assert!(log.ends_with("line 29999\n"));
+    }
+}

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use super::marks::{self, Mark, Marks};
-use super::segments::{Segment, list};
+use super::segments::{Segment, end_file, list};
 use super::space::{Disk, LogLimits, read_limit};
 
 /// The limit and the disk are checked again after this time, or after this many bytes.
@@ -61,7 +61,8 @@ impl LogWriter {
         };
         for (name, segments) in list(folder).unwrap_or_default() {
             let end = segments.last().map_or(0, |last| last.offset + last.length());
-            let segments = segments.iter().map(|segment| (segment.offset, size_of(segment))).collect();
+            let existing = segments.iter().filter(|segment| segment.log.exists());
+            let segments = existing.map(|segment| (segment.offset, size_of(segment))).collect();
             let mut member = Member { segments, end, time_ns: 0 };
             // The last mark may lack its bytes.
             if end > 0 {
@@ -75,8 +76,12 @@ impl LogWriter {
 
     /// Returns the segments of a member.
     pub fn segments(&self, name: &str) -> Vec<Segment> {
-        let offsets = self.members.get(name).into_iter().flat_map(|member| &member.segments);
-        offsets.map(|(offset, _)| Segment::of(&self.folder, name, *offset)).collect()
+        let Some(member) = self.members.get(name) else { return vec![] };
+        let mut all = Vec::from_iter(member.segments.iter().map(|(offset, _)| Segment::of(&self.folder, name, *offset)));
+        if all.last().map_or(0, |last| last.offset + last.length()) < member.end {
+            all.push(Segment::of(&self.folder, name, member.end));
+        }
+        all
     }
 
     /// Creates a member's log, so that readers find it even if it stays empty.
@@ -129,6 +134,12 @@ impl LogWriter {
                 self.limit = self.limit.min(self.size.max(disk.short_log()));
             }
         }
+        self.shorten_to(self.limit);
+    }
+
+    /// Shortens the longest logs if all together exceed this size.
+    pub(super) fn shorten_to(&mut self, limit: u64) {
+        self.limit = limit;
         if self.size <= self.limit {
             return;
         }
@@ -175,11 +186,16 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Ends a member's segment. An empty file needs no block, so this usually works on a full disk.
+    /// Ends a member's segment. A full XFS can't even create an empty file, but it can extend a sparse one.
     fn begin_segment(&self, name: &str, member: &mut Member) {
         let last = member.segments.last().map(|(offset, _)| Segment::of(&self.folder, name, *offset));
         let next = Segment::of(&self.folder, name, member.end);
-        if last.as_ref() == Some(&next) || open(&next.marks, true).and_then(|_| open(&next.log, true)).is_err() {
+        if last.as_ref() == Some(&next) {
+            return;
+        }
+        let end = open(&end_file(&self.folder, name), true);
+        if open(&next.marks, true).and_then(|_| open(&next.log, true)).is_err() {
+            let _ = end.and_then(|file| file.set_len(member.end));
             return;
         }
         if let Some(last) = last.filter(|last| last.length() == 0) {

@@ -19,6 +19,8 @@ pub fn is_merged(spec: &WorkloadSpec, worker: Option<u32>, has_several_members: 
     has_several_members && worker.is_none() && !has_worker_logs(spec)
 }
 
+/// More than the bytes of a line's time and member.
+const MAX_PREFIX: usize = 256;
 /// Begins the note on the gap of an [`Excerpt`].
 const LINES_NOTE: &str = "[lines of this log that are not kept: ";
 /// Begins the note on a gap in an agent's copy.
@@ -27,6 +29,19 @@ const BYTES_NOTE: &str = "[bytes of this log that are not kept: ";
 /// Returns the line that stands for bytes which an agent has not kept.
 pub fn note_on_missing(bytes: u64) -> String {
     format!("{BYTES_NOTE}{bytes}]\n")
+}
+
+/// Returns true if a line, which may begin with the name of its member, is a [`note_on_missing`].
+pub(crate) fn is_note_on_missing(line: &[u8]) -> bool {
+    line.ends_with(b"]\n") && memchr::memmem::find(line, BYTES_NOTE.as_bytes()).is_some()
+}
+
+/// Returns the note on the gap of an [`Excerpt`] for a reader who has some of the lines in that gap.
+pub(crate) fn note_on_rest_of_gap(note: &[u8]) -> Vec<u8> {
+    match note.strip_prefix(LINES_NOTE.as_bytes()) {
+        Some(count) if count.first().is_some_and(u8::is_ascii_digit) => [LINES_NOTE.as_bytes(), b"up to ", count].concat(),
+        _ => note.to_vec(),
+    }
 }
 
 /// Returns true if a line is the note on the gap of an [`Excerpt`], or could become that note.
@@ -67,8 +82,15 @@ impl Excerpt {
 
     /// Takes the next part of the log. Returns those of its bytes that belong to the beginning.
     pub fn push<'a>(&mut self, chunk: &'a [u8]) -> &'a [u8] {
-        let (head, rest) = chunk.split_at(chunk.len().min(self.head_room));
+        let available = &chunk[..chunk.len().min(self.head_room)];
+        // A cut within the time or the name before a line would show as a line that the job never printed.
+        let early = self.head_room.saturating_sub(MAX_PREFIX).min(available.len());
+        let line_end = memchr::memchr(b'\n', &available[early..]).map(|at| early + at + 1);
+        let (head, rest) = chunk.split_at(line_end.unwrap_or(available.len()));
         self.head_room -= head.len();
+        if line_end.is_some() {
+            self.max_tail += std::mem::take(&mut self.head_room);
+        }
         self.is_mid_line = head.last().map_or(self.is_mid_line, |byte| *byte != b'\n');
         self.tail.extend(rest);
         let excess = self.tail.len().saturating_sub(self.max_tail);
@@ -124,6 +146,12 @@ mod tests {
             "line 10\n[lines of this log that are not kept: 86]\nline 97\nline 98\nline 99\n"
         );
         assert_eq!(excerpt(&"x".repeat(99), 8), "xx\n[lines of this log that are not kept: 1]\nxxxxxx");
+    }
+
+    #[test]
+    fn beginning_ends_with_a_whole_line() {
+        let log = "2026 a long line\n".repeat(100);
+        assert!(excerpt(&log, 80).starts_with("2026 a long line\n[lines"), "{}", excerpt(&log, 80));
     }
 
     #[test]

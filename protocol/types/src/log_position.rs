@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use record::Record;
 use serde::{Deserialize, Serialize};
 
-use crate::log_excerpt::is_gap_note;
+use crate::log_excerpt::{is_gap_note, is_note_on_missing, note_on_rest_of_gap};
 use crate::log_lines::{MAX_LINE, may_begin_with_time, split_member, split_time_ns};
 
 /// A position in the output of one member.
@@ -181,6 +181,8 @@ pub struct NewLines {
     scanner: LogScanner,
     /// The note on a gap, which is news only if the line after the gap is.
     gap_note: Vec<u8>,
+    /// True if what was passed on ends within a line.
+    is_mid_line: bool,
 }
 
 impl NewLines {
@@ -203,17 +205,18 @@ impl NewLines {
     /// Returns what was held back, at the end of a reading.
     pub fn finish(&mut self) -> Vec<u8> {
         let mut new = self.select(LogScanner::finish);
-        new.append(&mut self.gap_note);
+        append_note(&mut new, &mut self.gap_note, self.is_mid_line);
         new
     }
 
     fn select(&mut self, scan: impl FnOnce(&mut LogScanner, &mut dyn FnMut(Piece<'_>))) -> Vec<u8> {
-        let Self { seen, until, since_ns, keeps_times, scanner, gap_note } = self;
+        let Self { seen, until, since_ns, keeps_times, scanner, gap_note, is_mid_line } = self;
         let is_merged = scanner.is_merged;
         let mut new = vec![];
         scan(scanner, &mut |piece| {
             if piece.is_gap_note {
-                return gap_note.extend_from_slice(piece.text);
+                let has_some = seen.get(piece.member).is_some_and(|known| *known > piece.start);
+                return gap_note.extend(if has_some { note_on_rest_of_gap(piece.text) } else { piece.text.to_vec() });
             }
             if until.as_ref().is_some_and(|ends| ends.get(piece.member).is_none_or(|end| piece.start >= *end)) {
                 return;
@@ -225,7 +228,11 @@ impl NewLines {
             if piece.is_before(*since_ns) || piece.end() <= known {
                 return gap_note.clear();
             }
-            new.append(gap_note);
+            // The note on a gap that has grown is longer than when it was passed on.
+            if piece.start < known && is_note_on_missing(piece.text) {
+                return;
+            }
+            append_note(&mut new, gap_note, std::mem::replace(is_mid_line, !piece.text.ends_with(b"\n")));
             // The rest of a line in a merged log would lack its name, so the line is repeated.
             if piece.start < known && !is_merged {
                 return new.extend_from_slice(&piece.text[(known.bytes - piece.start.bytes) as usize..]);
@@ -235,6 +242,12 @@ impl NewLines {
         });
         new
     }
+}
+
+/// Moves a note, if there is one, to a line of its own.
+fn append_note(output: &mut Vec<u8>, note: &mut Vec<u8>, is_mid_line: bool) {
+    output.extend((is_mid_line && !note.is_empty()).then_some(b'\n'));
+    output.append(note);
 }
 
 #[cfg(test)]
@@ -295,8 +308,19 @@ mod tests {
         let note = "[lines of this log that are not kept: 2]\n";
         let excerpt = timed(&[(1, "a\n")]) + note + &timed(&[(4, "d\n"), (5, "e\n")]);
         let whole = [(1, "a\n"), (2, "b\n"), (3, "c\n"), (4, "d\n")];
-        assert_eq!(passed(false, &[&timed(&whole[..2]), &excerpt]), format!("a\nb\n{note}d\ne\n"));
+        assert_eq!(passed(false, &[&timed(&whole[..2]), &excerpt]), "a\nb\n[lines of this log that are not kept: up to 2]\nd\ne\n");
+        assert_eq!(passed(false, &[&excerpt]), format!("a\n{note}d\ne\n"));
+        assert!(passed(false, &[&timed(&[(1, "a\n"), (2, "half")]), &excerpt]).starts_with("a\nhalf\n[lines"));
         assert_eq!(passed(false, &[&timed(&whole), &excerpt]), "a\nb\nc\nd\ne\n");
+    }
+
+    #[test]
+    fn note_on_a_growing_gap_leaves_no_fragment() {
+        let reading = |bytes| timed(&[(1, "a\n"), (2, &crate::log_excerpt::note_on_missing(bytes))]);
+        let mut lines = NewLines::default();
+        assert!(lines.pass(reading(6).as_bytes()).ends_with(b": 6]\n"));
+        lines.rewind(false);
+        assert_eq!(lines.pass(reading(134_846).as_bytes()), b"");
     }
 
     #[test]

@@ -14,6 +14,7 @@ use protocol::log_lines::{format_time_ns, split_time_ns};
 use protocol::log_position::{LogHints, NewLines};
 use tokio::time::{sleep, timeout};
 
+use super::super::pods::has_ended;
 use super::super::shared::Shared;
 use super::source::{Source, Stage, runs};
 use crate::kube::with_causes;
@@ -32,6 +33,8 @@ const LATE_READ_NS: u64 = 15 * SECOND_NS;
 const LATE_LINE_NS: u64 = 2 * SECOND_NS;
 /// Enough bytes for the time of a line.
 const HEAD_BYTES: usize = 36;
+/// The longest error of a kubelet, in bytes.
+const MAX_ERROR: usize = 2_048;
 const ROTATED: &str = "[lines of this log may be missing here, because the kubelet keeps only its end]\n";
 
 /// The reason why the rest of a log is missing.
@@ -52,6 +55,24 @@ struct Response {
     head: Option<Vec<u8>>,
     /// True if the container ran when it was sent, so that its end need not be that of the log.
     is_live: bool,
+    /// The beginning of a line that has no time so far.
+    untimed: Vec<u8>,
+    is_within_line: bool,
+}
+
+impl Response {
+    /// Returns a chunk without a last line that has neither a time nor an end. A kubelet has sent status 200 before it
+    /// reads the log, so it reports an error with such a line.
+    fn hold_back_error(&mut self, chunk: &[u8]) -> Vec<u8> {
+        let mut bytes = [&std::mem::take(&mut self.untimed), chunk].concat();
+        let last_line = bytes.iter().rposition(|byte| *byte == b'\n').map(|end| end + 1);
+        let start = last_line.or((!self.is_within_line).then_some(0));
+        if let Some(start) = start.filter(|at| bytes.len() - at < MAX_ERROR && split_time_ns(&bytes[*at..]).0.is_none()) {
+            self.untimed = bytes.split_off(start);
+        }
+        self.is_within_line = bytes.last().map_or(self.is_within_line, |byte| *byte != b'\n');
+        bytes
+    }
 }
 
 /// The log of one run. Its lines begin with their times.
@@ -183,7 +204,13 @@ impl RunLog {
         })?;
         self.lines.rewind(false);
         self.requested_ns = Timestamp::now().as_nanosecond().try_into().unwrap_or(0);
-        self.response = Some(Response { body: Box::pin(body), head: Some(vec![]), is_live: parameters.follow });
+        self.response = Some(Response {
+            body: Box::pin(body),
+            head: Some(vec![]),
+            is_live: parameters.follow,
+            untimed: vec![],
+            is_within_line: false,
+        });
         Ok(())
     }
 
@@ -208,9 +235,13 @@ impl RunLog {
         let Ok(read) = timeout(SILENCE, response.body.fill_buf()).await else {
             return if self.is_running() { Ok(vec![]) } else { Err(Unreadable::Silent) };
         };
-        let mut chunk = read.map_err(|error| Unreadable::Failed(with_causes(&error)))?.to_vec();
+        let chunk = read.map_err(|error| Unreadable::Failed(with_causes(&error)))?.to_vec();
         response.body.consume_unpin(chunk.len());
         let is_end = chunk.is_empty();
+        if is_end && !response.untimed.is_empty() {
+            return Err(Unreadable::Failed(String::from_utf8_lossy(&response.untimed).replace(char::is_control, " ")));
+        }
+        let mut chunk = response.hold_back_error(&chunk);
         let is_live = response.is_live;
         let mut new = vec![];
         if let Some(mut head) = response.head.take() {
@@ -220,8 +251,8 @@ impl RunLog {
                 return Ok(new);
             }
             if let Some(time_ns) = split_time_ns(&head).0.filter(|time_ns| self.lacks_lines_before(*time_ns)) {
-                // The whole run was read, so these lines are those of its successor.
-                if self.has_reached_end && !is_live {
+                // A kubelet also ends a followed log normally if it was rotated just before the container's end.
+                if self.has_reached_end && !is_live && !self.is_of_this_run(time_ns) {
                     self.is_over = true;
                     return Ok(new);
                 }
@@ -242,6 +273,14 @@ impl RunLog {
             self.is_over = !is_live;
         }
         Ok(new)
+    }
+
+    /// Returns false if a line of this time may be from a later run of the container.
+    fn is_of_this_run(&self, time_ns: u64) -> bool {
+        let Some(pod) = self.shared.seen.pod(self.attempt, &self.source.pod) else { return false };
+        let is_own = |run: &Source| run.uid == self.source.uid && run.restarts == self.source.restarts;
+        let Some(run) = runs(&pod, Some(&self.source.container)).into_iter().find(is_own) else { return false };
+        (has_ended(&pod) && run.stage != Stage::Previous) || run.finished_ns.is_some_and(|end| time_ns < end + SECOND_NS)
     }
 
     fn last_time(&self) -> Option<u64> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{ContainerState, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use protocol::control::{GroupPlacement, LaunchOrder};
 use protocol::log_excerpt::has_worker_logs;
 use serde::{Deserialize, Serialize};
@@ -34,6 +35,9 @@ pub(super) struct Source {
     pub is_submitter: bool,
     #[serde(skip)]
     pub stage: Stage,
+    /// When it ended, to the second.
+    #[serde(skip)]
+    pub finished_ns: Option<u64>,
 }
 
 /// How far a run has got.
@@ -69,6 +73,7 @@ pub(super) fn runs(pod: &Pod, container: Option<&str>) -> Vec<Source> {
         container: name.unwrap_or_default().to_owned(),
         restarts,
         started_ns: state.and_then(start_ns),
+        finished_ns: state.and_then(|state| nanoseconds(state.terminated.as_ref()?.finished_at.as_ref()?)),
         stage,
         ..Source::default()
     };
@@ -93,7 +98,10 @@ pub(super) fn runs(pod: &Pod, container: Option<&str>) -> Vec<Source> {
 
 fn start_ns(state: &ContainerState) -> Option<u64> {
     let of_running = state.running.as_ref().and_then(|running| running.started_at.as_ref());
-    let time = of_running.or_else(|| state.terminated.as_ref()?.started_at.as_ref())?;
+    nanoseconds(of_running.or_else(|| state.terminated.as_ref()?.started_at.as_ref())?)
+}
+
+fn nanoseconds(time: &Time) -> Option<u64> {
     time.0.as_nanosecond().try_into().ok()
 }
 

@@ -24,6 +24,8 @@ use super::job_logs::rest_of;
 use super::*;
 
 const SECOND_NS: u64 = 1_000_000_000;
+/// A kubelet writes its errors into the body, without a time or a newline.
+const ERROR: &str = "failed to create fsnotify watcher: too many open files";
 
 /// A pod with an injected proxy as its first container.
 struct MeshedPod {
@@ -56,7 +58,10 @@ impl MeshedPod {
                 let since_s = since.map_or(0, |since| since.as_second() as u64);
                 let lines = if query.contains("container=main") { lines } else { vec![(0, "of the proxy")] };
                 let lines = lines.iter().map(|(second, text)| (started.as_second() as u64 + second, text));
-                let line = |(second, text)| format!("{}{text}\n", format_time_ns(second * SECOND_NS + 1));
+                let line = |(second, text): (u64, &&str)| match *text {
+                    ERROR => ERROR.to_owned(),
+                    text => format!("{}{text}\n", format_time_ns(second * SECOND_NS + 1)),
+                };
                 let text: String = lines.filter(|(second, _)| *second >= since_s).map(line).collect();
                 Ok(Response::new(Body::from(text.into_bytes())))
             }
@@ -104,6 +109,11 @@ impl MeshedPod {
 
     /// Runs a copier through these states of the kubelet's file, and returns the log once the kubelet has lost it.
     async fn copied(&self, files: &[&[(u64, &'static str)]]) -> String {
+        self.copied_until(files, files[files.len() - 1]).await
+    }
+
+    /// Does the same, but the kubelet has the file `last` as the container ends.
+    async fn copied_until(&self, files: &[&[(u64, &'static str)]], last: &[(u64, &'static str)]) -> String {
         self.rotate_to(files[0]);
         let mut copier = Copier::new(&self.runtime.shared, self.attempt);
         let steps = async {
@@ -114,7 +124,7 @@ impl MeshedPod {
             let mut follower = self.runtime.logs(self.attempt, None, true).await.unwrap();
             for file in files {
                 self.rotate_to(file);
-                let last = format!("{}\n", file.last().unwrap().1);
+                let last = format!("{}\n", file.iter().rfind(|(_, text)| *text != ERROR).unwrap().1);
                 while !follower.next().await.unwrap().unwrap().ends_with(last.as_bytes()) {}
             }
         };
@@ -122,6 +132,7 @@ impl MeshedPod {
             never = copier.follow() => match never {},
             done = tokio::time::timeout(Duration::from_secs(120), steps) => done.unwrap(),
         }
+        self.rotate_to(last);
         self.set_state("Succeeded", json!({"terminated": {"exitCode": 0, "startedAt": self.started.to_string()}}));
         copier.finish(Some("a"), true).await;
         self.rotate_to(&[]);
@@ -153,4 +164,18 @@ async fn rotation_between_two_connections_is_marked() {
 async fn beginning_that_was_rotated_before_the_first_read_is_marked() {
     let log = MeshedPod::started(60).await.copied(&[&[(50, "z")]]).await;
     assert!(log.starts_with("[lines of this log may be missing") && log.ends_with("]\nz\n"), "{log}");
+}
+
+#[tokio::test]
+async fn rotation_just_before_the_end_keeps_the_last_lines() {
+    let log = MeshedPod::started(60).await.copied_until(&[&[(0, "a")]], &[(9, "z")]).await;
+    assert!(log.starts_with("a\n[lines of this log may be missing") && log.ends_with("]\nz\n"), "{log}");
+}
+
+#[tokio::test]
+async fn error_of_the_kubelet_is_no_output_of_the_job() {
+    let files: [&[_]; 2] = [&[(0, "a"), (0, ERROR)], &[(0, "a"), (1, "b"), (1, ERROR)]];
+    assert_eq!(MeshedPod::started(60).await.copied_until(&files, &[(0, "a"), (1, "b")]).await, "a\nb\n");
+    let log = MeshedPod::started(60).await.copied_until(&files, files[1]).await;
+    assert!(log.starts_with("a\nb\n[the rest of the log of pod p could not be read"), "{log}");
 }

@@ -152,14 +152,16 @@ impl Link {
     }
 
     async fn serve_streams(&self, connection: &Connection) -> String {
+        let backlog = logs::Backlog::of(connection);
         loop {
             match connection.accept_bi().await {
                 Ok((send, mut receive)) => {
                     let _ = send.set_priority(protocol::quic::BULK_PRIORITY);
                     let (runtime, pages, connection) = (self.runtime.clone(), self.pages.clone(), connection.clone());
+                    let backlog = backlog.clone();
                     self.tasks.spawn(async move {
                         match read_frame::<Opening>(&mut receive).await {
-                            Ok(Some(Opening::Log(request))) => logs::serve(runtime, request, send).await,
+                            Ok(Some(Opening::Log(request))) => logs::serve(runtime, request, send, backlog).await,
                             Ok(Some(Opening::Page(request))) => {
                                 pages.serve(runtime, connection, request, send, receive).await;
                             }

@@ -15,7 +15,7 @@ use crate::errors::ApiError;
 
 /// Only admins get the last of this many parts of each total.
 const ADMINS_PART: u64 = 16;
-const MAX_LOGS: u64 = 2_048;
+const MAX_LOGS: u64 = 1_024;
 const MAX_TUNNELS: u64 = 512;
 /// The streams that the collector of logs may need.
 const COLLECTOR_STREAMS: u64 = 16;

@@ -31,8 +31,8 @@ const ACCIDENTS: [Accident; 5] = [
         resource: "logs",
         request: "GET /logs/team-a/{job}?follow=true",
         headers: "",
-        share: 512,
-        refusal: "512 open logs for one user",
+        share: 256,
+        refusal: "256 open logs for one user",
     },
     Accident {
         resource: "tunnels",

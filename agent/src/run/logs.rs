@@ -18,7 +18,8 @@ const LOG_FAILED: u32 = 1;
 /// The bytes of logs that may wait for the network, and the interval at which a sender looks for room.
 const MAX_BACKLOG: u64 = 8 << 20;
 const BACKLOG_INTERVAL: Duration = Duration::from_millis(10);
-/// A connection that sends no more than this has only leases and acknowledgements to send.
+/// A connection that sends no more than these bytes in this time has only leases and acknowledgements to send.
+const IDLE_TIME: Duration = Duration::from_secs(2);
 const IDLE_BYTES: u64 = 8 * 1024;
 
 /// The bytes of logs that a connection has accepted and not sent. QUIC would accept a MiB for each stream, and its own
@@ -53,7 +54,7 @@ impl Backlog {
             if self.sent() > sent + IDLE_BYTES {
                 since = Instant::now();
                 sent = self.sent();
-            } else if since.elapsed() > BACKLOG_INTERVAL + 4 * self.connection.rtt() + WAIT {
+            } else if since.elapsed() > IDLE_TIME {
                 self.drained_at.store(sent, Ordering::Relaxed);
             }
         }

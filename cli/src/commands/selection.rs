@@ -51,7 +51,10 @@ impl Selection {
     pub async fn filter(&self, client: &Client) -> anyhow::Result<Filter> {
         let mut submitter = None;
         if self.mine {
-            let user = client.whoami().await.map_err(|error| anyhow::anyhow!("--mine needs sign-in: {error}"))?;
+            let user = client.whoami().await.map_err(|error| match error.code() {
+                None | Some(429 | 500..) => anyhow::Error::from(error),
+                Some(_) => anyhow::anyhow!("--mine needs sign-in: {error}"),
+            })?;
             submitter = Some(user.submitter.clone().unwrap_or_else(|| user.user.clone()));
         }
         Ok(Filter { labels: self.selector.clone().unwrap_or_default(), submitter })

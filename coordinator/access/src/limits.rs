@@ -89,6 +89,11 @@ impl Limiter {
         usage.open += 1;
         Ok(Permit { limiter: self.clone(), account: account.to_owned() })
     }
+
+    /// Returns true if an account has as many open requests as it may.
+    pub fn has_no_connection_left(&self, account: &str) -> bool {
+        lock(&self.accounts).by_name.get(account).is_some_and(|usage| usage.open >= self.limits.connections)
+    }
 }
 
 impl Accounts {

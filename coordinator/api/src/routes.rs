@@ -62,6 +62,11 @@ impl Route {
         ["cancel", "hold", "delete", "deletecollection", "drain"].contains(&self.verb)
     }
 
+    /// Returns true if clients need it to select the workloads that they stop.
+    pub(crate) fn finds_work(&self) -> bool {
+        ["get", "list"].contains(&self.verb) && ["workloads", "sessions"].contains(&self.kind)
+    }
+
     /// Returns true if it leads into a running job. Such a request may change anything, even if it is a GET.
     pub fn enters_a_job(&self) -> bool {
         protocol::tunnel::Subresource::ALL.iter().any(|subresource| subresource.name() == self.verb)

@@ -122,7 +122,11 @@ impl Gate {
         tracing::Span::current().record("user", credential.caller.user.name.as_str());
         *lacks_groups = credential.lacks_groups;
         let account = credential.caller.account();
-        let permit = match route.as_ref().is_some_and(|(route, _)| route.stops_work()) {
+        let is_watch = request.uri.query().is_some_and(|query| query.contains("watch="));
+        let may_use_second = route.as_ref().is_some_and(|(route, _)| {
+            route.stops_work() || (route.finds_work() && !is_watch && self.limiter.has_no_connection_left(account))
+        });
+        let permit = match may_use_second {
             // A second allowance lets users stop the very jobs whose logs or scripts use up their first.
             true => {
                 self.limiter.admit(account, Instant::now()).or_else(|_| self.permit(&format!("{account} "), entry))?

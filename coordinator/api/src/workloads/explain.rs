@@ -6,11 +6,13 @@ use coordinator::handle::View;
 use engine::reasons::Explanation;
 use engine::state::Workload;
 use engine::{Phase, plan};
+use protocol::control::DiskState;
 use serde::Serialize;
 
 use crate::Api;
 use crate::errors::ApiError;
 use crate::format;
+use crate::objects::disk_state;
 use crate::params::Params;
 use crate::sign_in::{Session, Veil};
 use crate::workloads::{key, no_workload};
@@ -41,8 +43,18 @@ pub async fn get(
 
 /// Explains a workload, without the names that a tenant may not see.
 pub fn of(view: &View<'_>, workload: &Workload, tenant: Option<&Session>) -> Explanation {
-    let explanation = plan::explain_workload(view.state, view.capacity, view.memory, view.now, workload);
+    let mut explanation = plan::explain_workload(view.state, view.capacity, view.memory, view.now, workload);
+    for note in notes_of_agents(view, &explanation) {
+        explanation.summary += &format!("; {note}");
+    }
     Veil::over(tenant, view.state, workload, explanation)
+}
+
+/// Returns what agents report about a wait. The planner doesn't know that, because it is not in the log.
+fn notes_of_agents(view: &View<'_>, explanation: &Explanation) -> Vec<String> {
+    let candidates = explanation.waiting.iter().flat_map(|waiting| &waiting.candidates);
+    let full = candidates.filter(|candidate| disk_state(view, &candidate.cluster) == DiskState::Full);
+    full.map(|candidate| format!("the disk of cluster {}'s agent is full", candidate.cluster)).collect()
 }
 
 /// Returns an explanation as lines of text.

@@ -306,7 +306,7 @@ pub fn full_disk(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
         "#,
     )?;
     federation.api.submit(&ledger.workload("after", 1, 1))?;
-    laptop.run("eventually prints cordoned tidewater why after")?;
+    laptop.run("eventually prints cordoned tidewater why after; has \"$(tidewater why after)\" 'agent is full'")?;
     filling.kill();
     std::fs::remove_file(filler)?;
     let after = federation.api.until("after", &["Succeeded"], TIMEOUT)?;

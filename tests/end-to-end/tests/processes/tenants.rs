@@ -86,8 +86,8 @@ fails 1 cancelled as_user bob wait -n team-b $NAME
 eventually prints result=42 cat $COORDINATOR/logs/team-b/$(as_user bob get -n team-b $NAME -o json | python3 -c 'import json,sys; print(json.load(sys.stdin)["metadata"]["uid"])').1.main.log
 same "$(tidewater exec -n team-a quiet-0 -- echo admin)" admin
 same "$(tidewater logs -n team-a quiet-0)" up
-curl -sf --noproxy '*' -o /dev/null -X POST -H "authorization: Bearer $(cat alice.token)" \
-  "$PLAIN/apis/tidewater.dev/v1/namespaces/team-a/workloads/spare-$NAME/cancel"
+as_user alice cancel -n team-a --mine --selector spare=$NAME
+fails 1 cancelled tidewater wait -n team-a spare-$NAME
 "#;
 
 /// Schedules whose runs can't start fill the user's share of the queue, and no more.
@@ -187,7 +187,7 @@ pub fn each_resource_has_a_share(test_env: &TestEnvironment) -> anyhow::Result<T
     ensure!(growth < 80, "16 watches have taken {growth} MiB");
     drop((watches, alice.send(CONFIG_MAPS, "", 0)?.map_err(anyhow::Error::msg)?));
 
-    let add_spare = "as_user alice submit -n team-a --name spare-$NAME --hold -- true";
+    let add_spare = "as_user alice submit -n team-a --name spare-$NAME --label spare=$NAME --hold -- true";
     for accident in &ACCIDENTS {
         let admin = admin.clone().with("NAME", accident.resource);
         admin.run(add_spare)?;

@@ -38,6 +38,9 @@ networkPolicy:
   dnsPorts: [53]
   # The TCP ports of API servers and sign-in issuers.
   httpsPorts: [443, 6443]
+  # Further egress rules, such as for a bucket on port 9000 or for HTTPS_PROXY.
+  coordinatorEgress: []
+  agentEgress: []
 
 coordinator:
   enabled: false
@@ -60,6 +63,13 @@ coordinator:
   allowedHosts: []
   # The https URL at which verifiers of workload tokens reach the API. Default: no tokens.
   workloadIssuer: ""
+  # The identity with which replicas use buckets (--code-store and --log-store in extraArgs).
+  cloudIdentity:
+    # aws, gcp or azure. The pods then get the service account `coordinator`, and may reach the
+    # cloud's source of credentials.
+    provider: ""
+    # Of that account, such as {eks.amazonaws.com/role-arn: "arn:aws:iam::111122223333:role/tidewater"}.
+    annotations: {}
 
   # Kubernetes does not let className or size change in an existing StatefulSet.
   storage:

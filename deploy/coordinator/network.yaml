@@ -42,7 +42,7 @@ spec:
           protocol: UDP
         - port: 53
           protocol: TCP
-    # The keys of issuers and API servers.
+    # The keys of issuers and API servers, and buckets.
     - ports:
         - port: 443
           protocol: TCP

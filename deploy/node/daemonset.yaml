@@ -65,7 +65,8 @@ spec:
                       g5g.2xlarge, g5g.4xlarge, g5g.8xlarge, g5g.16xlarge, g5g.metal, g6.xlarge, g6.2xlarge,
                       g6.4xlarge, g6.8xlarge, g6.16xlarge, gr6.4xlarge, gr6.8xlarge, g6.12xlarge, g6.24xlarge,
                       g6.48xlarge, g6e.xlarge, g6e.2xlarge, g6e.4xlarge, g6e.8xlarge, g6e.16xlarge,
-                      g6e.12xlarge, g6e.24xlarge, g6e.48xlarge, g7e.2xlarge, g7e.4xlarge, g7e.8xlarge,
+                      g6e.12xlarge, g6e.24xlarge, g6e.48xlarge, g7.2xlarge, g7.4xlarge, g7.8xlarge,
+                      g7.12xlarge, g7.24xlarge, g7.48xlarge, g7e.2xlarge, g7e.4xlarge, g7e.8xlarge,
                       g7e.12xlarge, g7e.24xlarge, g7e.48xlarge
                     ]
       # Only root can access the kubelet's socket and its folder. The container runs as root without

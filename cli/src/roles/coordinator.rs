@@ -76,8 +76,8 @@ pub struct Args {
     /// The maximum size for a single namespace
     #[arg(long, value_name = "SIZE", default_value = "512Mi")]
     pub max_stored_of_namespace: DataSize,
-    /// Keep uploaded code in this bucket instead of the replicas' disks. AWS_ENDPOINT_URL, AWS_REGION and the usual
-    /// variables with credentials apply
+    /// Keep uploaded code in this bucket instead of the replicas' disks: s3://, gs:// or az://. The cloud's usual
+    /// variables and its workload identity apply
     #[arg(long, value_name = "s3://BUCKET/PREFIX")]
     pub code_store: Option<Bucket>,
     /// The maximum size of all uploaded code

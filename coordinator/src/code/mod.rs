@@ -4,8 +4,8 @@
 //! can provide it by asking the others, and `upkeep` copies the code of unfinished workloads to all of them.
 
 mod aliases;
+mod bucket;
 mod peers;
-mod s3;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -27,7 +27,7 @@ use protocol::resources::Span;
 use crate::handle::{Handle, ReadError};
 use aliases::Alias;
 use peers::Peers;
-pub use s3::{BadBucket, Bucket};
+pub use bucket::{BadBucket, Bucket};
 use store::Store;
 pub use store::{FOLDER, Location, RESERVE, delete_unfinished};
 pub use upkeep::{in_use, index_of};

@@ -101,10 +101,14 @@ rules:
   - apiGroups: [authorization.k8s.io]
     resources: [selfsubjectrulesreviews, subjectaccessreviews]
     verbs: [create]
-  # The reason why a Job has no pods or a pod does not start, and Karpenter's spot interruptions.
+  # The reason why a Job has no pods or a pod does not start, why nodes don't come, and Karpenter's interruptions.
   - apiGroups: [""]
     resources: [events]
     verbs: [list]
+  # Proves that Karpenter has terminated the machine of a deleted node.
+  - apiGroups: [karpenter.sh]
+    resources: [nodeclaims]
+    verbs: [list, watch]
   # The reason why a Spark driver gets no more executors.
   - apiGroups: [""]
     resources: [resourcequotas]

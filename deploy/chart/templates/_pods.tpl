@@ -10,9 +10,13 @@
 {{- $annotations := deepCopy $role.podAnnotations }}
 {{- with include (printf "tidewater.%s.settings" (last .)) $root }}
 {{- $_ := set $annotations "checksum/settings" (sha256sum .) }}
+{{- end }}
+{{- $labels := deepCopy $role.podLabels }}
+{{- if eq (dig "cloudIdentity" "provider" "" $role) "azure" }}
+{{- $_ := set $labels "azure.workload.identity/use" "true" }}
 {{- end -}}
 labels:
-  {{- include "tidewater.labels" (append . $role.podLabels) | nindent 2 }}
+  {{- include "tidewater.labels" (append . $labels) | nindent 2 }}
 {{- with $annotations }}
 annotations:
   {{- toYaml . | nindent 2 }}

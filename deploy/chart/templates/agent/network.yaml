@@ -52,4 +52,7 @@ spec:
           protocol: TCP
         {{- end }}
     {{- include "tidewater.dnsRule" . | nindent 4 }}
+    {{- with .Values.networkPolicy.agentEgress }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
 {{- end }}

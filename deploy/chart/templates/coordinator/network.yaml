@@ -55,10 +55,29 @@ spec:
         - port: 7600
           protocol: UDP
     {{- include "tidewater.dnsRule" . | nindent 4 }}
-    # The keys of issuers and API servers.
+    # The keys of issuers and API servers, and buckets.
     - ports:
         {{- range .Values.networkPolicy.httpsPorts }}
         - port: {{ . }}
           protocol: TCP
         {{- end }}
+    {{- if eq .Values.coordinator.cloudIdentity.provider "aws" }}
+    # The agent of EKS Pod Identity.
+    - to:
+        - ipBlock: {cidr: 169.254.170.23/32}
+        - ipBlock: {cidr: "fd00:ec2::23/128"}
+      ports:
+        - port: 80
+    {{- else if eq .Values.coordinator.cloudIdentity.provider "gcp" }}
+    # GKE's metadata server, with and without Dataplane V2.
+    - to:
+        - ipBlock: {cidr: 169.254.169.254/32}
+        - ipBlock: {cidr: 169.254.169.252/32}
+      ports:
+        - port: 80
+        - port: 988
+    {{- end }}
+    {{- with .Values.networkPolicy.coordinatorEgress }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
 {{- end }}

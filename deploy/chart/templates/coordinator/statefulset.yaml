@@ -29,6 +29,9 @@ spec:
     metadata:
       {{- include "tidewater.podMetadata" (list . "coordinator") | nindent 6 }}
     spec:
+      {{- if $role.cloudIdentity.provider }}
+      serviceAccountName: coordinator
+      {{- end }}
       automountServiceAccountToken: false
       enableServiceLinks: false
       {{- include "tidewater.podSettings" (list . $role) }}

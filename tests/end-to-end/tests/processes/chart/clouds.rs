@@ -39,8 +39,21 @@ pub fn cloud_values_meet_requirements(test_env: &TestEnvironment) -> anyhow::Res
             has(cloud.pod(COORDINATOR)?, "topologySpreadConstraints: [{topologyKey: topology.kubernetes.io/zone}]")?;
             has(cloud.spec("Service/coordinator-3-outside")?, "{type: LoadBalancer, externalTrafficPolicy: Local}")?;
         }
+        check_identities(shell)?;
         check_openshift(shell)
     })
+}
+
+fn check_identities(shell: &Shell<'_>) -> anyhow::Result<()> {
+    let of = |provider: &str| shell.render(&format!("--set=coordinator.cloudIdentity.{{provider={provider},annotations.a=b}}"));
+    for (provider, source) in [("aws", "169.254.170.23/32"), ("gcp", "169.254.169.254/32")] {
+        let all = of(provider)?;
+        has(all.pod(COORDINATOR)?, "serviceAccountName: coordinator")?;
+        has(all.get("ServiceAccount/coordinator")?, "metadata: {annotations: {a: b}}")?;
+        let rule = json!({"to": [{"ipBlock": {"cidr": source}}], "ports": [{"port": 80}]});
+        has(all.spec("NetworkPolicy/coordinator")?, &format!("egress: [{rule}]"))?;
+    }
+    has(of("azure")?.spec(COORDINATOR)?, "template: {metadata: {labels: {azure.workload.identity/use: 'true'}}}")
 }
 
 fn check_eks(all: &Manifests, provisioner: &str, health_checks: &str) -> anyhow::Result<()> {

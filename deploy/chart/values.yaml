@@ -151,6 +151,10 @@ agent:
   cluster: ""
   # HOST:PORT of each coordinator, in the order of their numbers. Default: those of this release.
   coordinators: []
+  # The https URL of the coordinators' API. While UDP does not get through, the agent connects there
+  # with WebSockets, through HTTPS_PROXY in extraEnv if that is set. Without any way for UDP, leave
+  # `coordinators` empty, and set coordinator.replicas to their number.
+  coordinatorUrl: ""
   # The files of `tidewater identity --cluster NAME`.
   identitySecret: agent-identity
 

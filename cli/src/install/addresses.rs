@@ -12,8 +12,8 @@ use crate::federation::Site;
 use crate::kubectl::Kubectl;
 use crate::render::Out;
 
-const REMEDY: &str = "name each replica's address with `tidewater install --address HOST:PORT` \
-                      (docs/tasks/install.md#without-load-balancers)";
+const REMEDY: &str = "name each replica's address with `tidewater install --address HOST:PORT`, or the API's \
+                      with `tidewater join --url URL` (docs/tasks/install.md#without-load-balancers)";
 /// Controllers react to a new Service within seconds, even where its address takes minutes.
 const CONTROLLER_LIMIT: Duration = Duration::from_secs(90);
 

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use agent::run::CoordinatorUrl;
 use anyhow::Context;
 use protocol::api::ClusterStatus;
 use protocol::identity::Identity;
@@ -53,6 +54,9 @@ pub struct Args {
     /// Where this cluster reaches a coordinator by UDP; repeat it for each [default: as before, or as other clusters]
     #[arg(long = "address", value_name = "HOST:PORT")]
     addresses: Vec<Address>,
+    /// The https URL of the API, to which the agent connects with WebSockets while UDP does not get through
+    #[arg(long)]
+    url: Option<CoordinatorUrl>,
     /// Replace the agent's key, after `tidewater revoke`
     #[arg(long)]
     new_key: bool,
@@ -146,6 +150,9 @@ async fn given(session: &Session<'_>, args: &Args) -> anyhow::Result<Value> {
     if let Some(role) = args.node_role {
         values::set(&mut given, "node", role.values());
     }
+    if let Some(url) = &args.url {
+        values::set(&mut given, "agent.coordinatorUrl", url.to_string());
+    }
     if !args.addresses.is_empty() {
         values::set(&mut given, "agent.coordinators", Value::from_iter(args.addresses.iter().map(Address::to_string)));
     }
@@ -197,7 +204,14 @@ async fn choose_values(
 
     let own = own_addresses(session, &values, given).await;
     let addresses = match own.is_empty() && !session.is_home() {
-        true => usual_addresses(session, args.chart.wait()).await?,
+        true => match usual_addresses(session, args.chart.wait()).await {
+            Err(_) if !values.text("agent.coordinatorUrl").is_empty() => {
+                session.out.note("The coordinators have no addresses for UDP, so the agent uses only WebSockets");
+                values::set(&mut values, "coordinator.replicas", replicas);
+                Vec::new()
+            }
+            usual => usual?,
+        },
         false => own.clone(),
     };
     addresses::check(&addresses, replicas)?;

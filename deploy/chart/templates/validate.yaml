@@ -63,8 +63,8 @@
     {{- if not $agent.cluster }}
       {{- fail "agent.cluster: set it to the cluster's name, as in its certificate" }}
     {{- end }}
-    {{- if not (or (has (len $agent.coordinators) (list 1 3)) $coordinator.enabled) }}
-      {{- fail "agent.coordinators: list HOST:PORT of each of the 1 or 3 coordinators" }}
+    {{- if not (or (has (len $agent.coordinators) (list 1 3)) $coordinator.enabled (and $agent.coordinatorUrl (not $agent.coordinators))) }}
+      {{- fail "agent.coordinators: list HOST:PORT of each of the 1 or 3 coordinators, or set agent.coordinatorUrl" }}
     {{- end }}
     {{- $fleet := include "tidewater.fleet" . | fromToml }}
     {{- with $fleet.Error }}

@@ -110,18 +110,25 @@ async fn read(file: &Path, context: Option<String>) -> Result<Config, String> {
         return Err(format!("it has no context {context:?} (it has {})", known.join(", ")));
     }
     let authority = authority_file(&read, context.as_ref());
+    let names_proxy = cluster_of(&read, context.as_ref()).is_some_and(|cluster| cluster.proxy_url.is_some());
     let options = KubeConfigOptions { context, ..KubeConfigOptions::default() };
     let mut config = Config::from_custom_kubeconfig(read, &options).await.map_err(|e| with_causes(&e))?;
     config.root_cert_file = authority;
+    // kube takes the proxy from HTTPS_PROXY too, which is meant for the coordinators.
+    config.proxy_url.take_if(|_| !names_proxy);
     Ok(config)
+}
+
+fn cluster_of<'k>(kubeconfig: &'k Kubeconfig, context: Option<&String>) -> Option<&'k kube::config::Cluster> {
+    let context = context.or(kubeconfig.current_context.as_ref())?;
+    let context = kubeconfig.contexts.iter().find(|known| known.name == *context)?.context.as_ref()?;
+    kubeconfig.clusters.iter().find(|known| known.name == context.cluster)?.cluster.as_ref()
 }
 
 /// Returns the file with the cluster's certificate authority, unless the kubeconfig itself has its
 /// certificate.
 fn authority_file(kubeconfig: &Kubeconfig, context: Option<&String>) -> Option<PathBuf> {
-    let context = context.or(kubeconfig.current_context.as_ref())?;
-    let context = kubeconfig.contexts.iter().find(|known| known.name == *context)?.context.as_ref()?;
-    let cluster = kubeconfig.clusters.iter().find(|known| known.name == context.cluster)?.cluster.as_ref()?;
+    let cluster = cluster_of(kubeconfig, context)?;
     let inline = cluster.certificate_authority_data.is_some();
     cluster.certificate_authority.as_ref().filter(|_| !inline).map(PathBuf::from)
 }

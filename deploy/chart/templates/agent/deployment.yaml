@@ -88,6 +88,9 @@ spec:
                   name: {{ $configMap }}
                   key: coordinator-{{ add1 $index }}
             {{- end }}
+            {{- with $role.coordinatorUrl }}
+            {{- include "tidewater.env" (list $role "TIDEWATER_AGENT_COORDINATOR_URL" .) }}
+            {{- end }}
             {{- include "tidewater.env" (list $role "RUST_LOG" .Values.logLevel) }}
             # Not a flag, so that the probes survive a patch that replaces all arguments.
             {{- include "tidewater.env" (list $role "TIDEWATER_AGENT_PROBES" "[::]:7701") }}

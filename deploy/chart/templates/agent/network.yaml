@@ -51,6 +51,12 @@ spec:
         - port: {{ . }}
           protocol: TCP
         {{- end }}
+    {{- with .Values.agent.coordinatorUrl }}
+    # WebSockets to the coordinators.
+    - ports:
+        - port: {{ regexFind ":[0-9]+$" (urlParse .).host | trimPrefix ":" | default 443 }}
+          protocol: TCP
+    {{- end }}
     {{- include "tidewater.dnsRule" . | nindent 4 }}
     {{- with .Values.networkPolicy.agentEgress }}
     {{- toYaml . | nindent 4 }}

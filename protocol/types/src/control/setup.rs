@@ -1,6 +1,7 @@
 //! What an agent reports about itself.
 
 use record::Record;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::autoscaling::FailedOrder;
@@ -29,7 +30,7 @@ pub struct AgentSetup {
 }
 
 /// What carries the packets of an agent's QUIC connection.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, Record)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Record)]
 #[serde(rename_all = "lowercase")]
 pub enum Transport {
     /// UDP, to the replica's own address.

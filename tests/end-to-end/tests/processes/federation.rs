@@ -65,6 +65,10 @@ pub struct Federation<'w> {
     pub planted_bug: &'static str,
     /// Additional environment variables for new coordinators.
     pub coordinator_variables: Vec<(&'static str, &'static str)>,
+    /// Variables of agents.
+    pub agent_variables: Vec<(&'static str, String)>,
+    /// The ports through which agents reach the replicas, instead of their own.
+    pub balancers: Vec<u16>,
 }
 
 /// Creates an identity with the CA in this folder of the test. Returns its folder.
@@ -111,6 +115,8 @@ impl<'w> Federation<'w> {
             release: "today",
             planted_bug: "",
             coordinator_variables: vec![],
+            agent_variables: vec![],
+            balancers: vec![],
         })
     }
 
@@ -214,7 +220,7 @@ impl<'w> Federation<'w> {
         arguments.extend(["--data-dir".to_owned(), dir.display().to_string()]);
         arguments.extend(["--identity".to_owned(), identity.to_owned()]);
         for (seat, Addresses { quic, .. }) in self.seats[..self.known_replicas].iter().enumerate() {
-            let port = self.relays.get(&place).filter(|_| seat == 0).unwrap_or(quic);
+            let port = self.relays.get(&place).filter(|_| seat == 0).or(self.balancers.get(seat)).unwrap_or(quic);
             arguments.extend(["--coordinator".to_owned(), format!("{}=127.0.0.1:{port}", seat + 1)]);
         }
         if let Some(port) = self.listen_nodes.filter(|_| place == 0) {
@@ -229,7 +235,8 @@ impl<'w> Federation<'w> {
         arguments.extend(self.agent_arguments.iter().cloned());
         arguments.extend(self.end_attempts.then(|| "--end-attempts".to_owned()));
         let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-        self.test_env.start(&format!("agent-{name}"), &arguments)
+        let variables = Vec::from_iter(self.agent_variables.iter().map(|(name, value)| (*name, value.as_str())));
+        self.test_env.start_as(&variables, &format!("agent-{name}"), &arguments)
     }
 
     /// Returns the port on which a replica accepts agents and other replicas.

@@ -19,6 +19,7 @@ const STANDARD: Tests = &[
     ("failover::cluster_failover_never_overlaps_attempts", failover::of_a_cluster_that_is_cut_off),
     ("backup::restore_neither_restarts_nor_stops_running_jobs", backup::restored_while_jobs_run),
     ("backup::new_coordinators_adopt_running_jobs", backup::of_new_coordinators),
+    ("transports::agent_survives_rolling_update_behind_load_balancers", transports::rolling_update),
     ("tenants::each_resource_has_a_share_for_one_user", tenants::each_resource_has_a_share),
     ("laptop::logs_resume_or_fail_when_a_coordinator_stops", laptop::logs::resume_or_fail),
     ("laptop::tail_of_a_gigabyte_reads_only_its_end", laptop::logs::tail_of_a_gigabyte),
@@ -119,6 +120,7 @@ const HEAVY: Tests = &[
 /// Tests that need root rights, a browser, or programs such as kubectl, Helm and Prometheus.
 const SYSTEM: Tests = &[
     ("monitoring::prometheus_agrees_with_api_across_leaders", monitoring::scraped),
+    ("transports::agent_works_without_udp_through_a_proxy", transports::without_udp),
     ("monitoring::alerts_have_runbooks_and_pass_their_cases", monitoring::alert_rules),
     ("console::every_action_works_by_keyboard", console::actions),
     ("kubectl::everyday_commands_work", kubectl::daily_work),

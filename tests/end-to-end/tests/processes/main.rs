@@ -84,6 +84,7 @@ mod task_pages;
 mod tenants;
 mod tokens;
 mod torch;
+mod transports;
 mod upgrades;
 mod upkeep;
 mod usage;

@@ -45,7 +45,9 @@ pub fn cloud_values_meet_requirements(test_env: &TestEnvironment) -> anyhow::Res
 }
 
 fn check_identities(shell: &Shell<'_>) -> anyhow::Result<()> {
-    let of = |provider: &str| shell.render(&format!("--set=coordinator.cloudIdentity.{{provider={provider},annotations.a=b}}"));
+    let of = |provider: &str| {
+        shell.render(&format!("--set=coordinator.cloudIdentity.{{provider={provider},annotations.a=b}}"))
+    };
     for (provider, source) in [("aws", "169.254.170.23/32"), ("gcp", "169.254.169.254/32")] {
         let all = of(provider)?;
         has(all.pod(COORDINATOR)?, "serviceAccountName: coordinator")?;

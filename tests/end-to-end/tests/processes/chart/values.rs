@@ -101,6 +101,13 @@ pub fn only_startup_settings_restart_pods(test_env: &TestEnvironment) -> anyhow:
 
 pub fn settings_reach_their_objects(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     with_helm(test_env, |shell| {
+        let without_udp =
+            shell.render("--set coordinator.enabled=false,agent.coordinatorUrl=https://a.example:8443")?;
+        has(
+            without_udp.container(AGENT)?,
+            "env: [{name: TIDEWATER_AGENT_COORDINATOR_URL, value: 'https://a.example:8443'}]",
+        )?;
+        has(without_udp.spec("NetworkPolicy/agent")?, "egress: [{ports: [{port: 8443, protocol: TCP}]}]")?;
         let all = shell.render("-f custom.yaml")?;
         for object in &all.0 {
             has(&object["metadata"]["labels"], "team: 'no'")?;

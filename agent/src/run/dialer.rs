@@ -1,7 +1,7 @@
 //! Opens connections to one coordinator replica: over UDP, or else over a WebSocket.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use agent_runtime::code::CodeSource;
@@ -73,7 +73,8 @@ impl Dialer {
             return Err(self.explain(error));
         }
         let of_udp = early_fault.clone().unwrap_or_else(Fault::no_answer).problem;
-        let fault = Fault::new(Cause::NoWebSocket, format!("{of_udp}, and no WebSocket at {} ({error})", websockets.urls()));
+        let fault =
+            Fault::new(Cause::NoWebSocket, format!("{of_udp}, and no WebSocket at {} ({error})", websockets.urls()));
         if early_fault.is_none() {
             self.failures.fetch_add(1, Ordering::Relaxed);
         }
@@ -107,7 +108,9 @@ impl Dialer {
             let endpoint = Endpoint::client(dial::local_address(address))
                 .map_err(|error| Fault::new(Cause::Interrupted, format!("no UDP socket can be opened ({error})")))?;
             let begun = endpoint.connect_with(self.config.clone(), address, &replica_server_name(self.replica));
-            dial::handshake(begun.map_err(|error| self.explain(error))?, &report).await.map_err(|error| self.explain(error))
+            dial::handshake(begun.map_err(|error| self.explain(error))?, &report)
+                .await
+                .map_err(|error| self.explain(error))
         };
         connecting.await.inspect_err(|_| _ = self.failures.fetch_add(1, Ordering::Relaxed))
     }

@@ -70,7 +70,8 @@ impl Condition {
 impl Health {
     pub(super) fn new(coordinators: &BTreeMap<ReplicaId, Address>) -> Self {
         let transport = Transport::Udp;
-        let link = |address| LinkCondition { address, outcome: None, transport, disconnects: 0, log: LogLimiter::default() };
+        let link =
+            |address| LinkCondition { address, outcome: None, transport, disconnects: 0, log: LogLimiter::default() };
         let links = coordinators.iter().map(|(replica, address)| (*replica, link(address.clone()))).collect();
         Self(Arc::new(Mutex::new(Condition { links, ..Condition::default() })))
     }
@@ -116,7 +117,9 @@ impl Health {
         // Writing the log may block.
         drop(condition);
         match outcome {
-            Ok(()) if is_news && transport.is_udp() => tracing::info!("connected to coordinator {replica} at {address}"),
+            Ok(()) if is_news && transport.is_udp() => {
+                tracing::info!("connected to coordinator {replica} at {address}")
+            }
             Ok(()) if is_news => tracing::info!("connected to coordinator {replica} over a WebSocket"),
             Ok(()) => {}
             Err(fault) => {

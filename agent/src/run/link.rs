@@ -7,9 +7,7 @@ use std::time::Duration;
 
 use protocol::codec::IntegerLists;
 use protocol::control::{AgentMessage, AgentSetup, CoordinatorMessage, DiskState, Opening, Transport};
-use protocol::quic::{
-    FrameError, accepts_facts, column_encoding, read_frame, read_known_frame, write_agent_frame,
-};
+use protocol::quic::{FrameError, accepts_facts, column_encoding, read_frame, read_known_frame, write_agent_frame};
 use quinn::{Connection, ConnectionError, RecvStream, SendStream};
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::TaskTracker;
@@ -73,7 +71,13 @@ impl Link {
     }
 
     /// Serves a connection until it ends. Returns the reason.
-    async fn serve(&self, connection: Connection, transport: Transport, send: SendStream, receive: RecvStream) -> Fault {
+    async fn serve(
+        &self,
+        connection: Connection,
+        transport: Transport,
+        send: SendStream,
+        receive: RecvStream,
+    ) -> Fault {
         let (queue, waiting) = mpsc::channel(QUEUE);
         let outbox = Outbox::new(waiting, self.facts.clone().filter(|_| accepts_facts(&connection)));
         // The core ends a connection by dropping its queue.

@@ -254,7 +254,8 @@ async fn save_and_end(gang: &mut Gang, signal: Signal) -> anyhow::Result<()> {
         Signal::Karpenter(reason) => gang.event(("Node", &gang.node(1)), reason, "").await?,
         Signal::EndOfCapacityBlock => {
             let labels = json!({"karpenter.k8s.aws/capacity-reservation-type": "capacity-block"});
-            gang.change_node(1, json!({"metadata": {"labels": labels, "finalizers": ["karpenter.sh/termination"]}})).await?;
+            gang.change_node(1, json!({"metadata": {"labels": labels, "finalizers": ["karpenter.sh/termination"]}}))
+                .await?;
             gang.nodes().delete(&gang.node(1), &DeleteParams::default()).await?;
         }
         Signal::Eviction => gang.evict(1).await?,

@@ -12,7 +12,17 @@ use super::{Out, age, capacity};
 pub fn list(clusters: &[ClusterObject], out: &Out) -> String {
     let mut columns = vec!["NAME", "PHASE", "REGION", "#NODES", "MODELS", "#GPUS", "#FREE", "#RUNNING", "#AGE"];
     if out.wide() {
-        columns.extend(["#GHOSTS", "#SICK", "#OTHERS", "#FREE CPU", "#FREE MEMORY", "FRAMEWORKS", "AGENT", "TENANTS", "TRANSPORT"]);
+        columns.extend([
+            "#GHOSTS",
+            "#SICK",
+            "#OTHERS",
+            "#FREE CPU",
+            "#FREE MEMORY",
+            "FRAMEWORKS",
+            "AGENT",
+            "TENANTS",
+            "TRANSPORT",
+        ]);
     }
     let mut table = Table::new(&columns);
     clusters.iter().for_each(|cluster| table.row(row(cluster, out.wide())));
@@ -24,7 +34,8 @@ pub fn list(clusters: &[ClusterObject], out: &Out) -> String {
     let websockets: Vec<String> = clusters.iter().filter_map(websocket).collect();
     let certificates = clusters.iter().filter_map(|cluster| cluster.status.certificate_warning.as_deref());
     let policies = clusters.iter().filter_map(|cluster| cluster.status.policy_warning.as_deref());
-    let remarks = cordons.map(|cordon| cordon.message.as_str()).chain(lost.iter().chain(&websockets).map(String::as_str));
+    let remarks =
+        cordons.map(|cordon| cordon.message.as_str()).chain(lost.iter().chain(&websockets).map(String::as_str));
     let gpus = clusters.iter().flat_map(|cluster| &cluster.status.gpu_warnings).map(String::as_str);
     let disks = clusters.iter().filter_map(|cluster| cluster.status.disk_warning.as_deref());
     table.text(out) + &lines(remarks.chain(disks).chain(certificates).chain(policies).chain(gpus))
@@ -32,7 +43,8 @@ pub fn list(clusters: &[ClusterObject], out: &Out) -> String {
 
 fn websocket(cluster: &ClusterObject) -> Option<String> {
     let name = &cluster.metadata.name;
-    (!cluster.status.transport?.is_udp()).then(|| format!("cluster {name} is connected over a WebSocket instead of UDP"))
+    (!cluster.status.transport?.is_udp())
+        .then(|| format!("cluster {name} is connected over a WebSocket instead of UDP"))
 }
 
 /// Explains what to do if a lost cluster with live attempts never comes back.

@@ -43,7 +43,12 @@ pub struct Args {
     pub coordinators: Vec<Peer>,
     /// The address of the coordinators' API, or several separated by commas. While UDP does not get through, the agent
     /// connects there with WebSockets, through HTTPS_PROXY if that is set
-    #[arg(long = "coordinator-url", value_name = "URL", env = "TIDEWATER_AGENT_COORDINATOR_URL", value_delimiter = ',')]
+    #[arg(
+        long = "coordinator-url",
+        value_name = "URL",
+        env = "TIDEWATER_AGENT_COORDINATOR_URL",
+        value_delimiter = ','
+    )]
     pub coordinator_urls: Vec<CoordinatorUrl>,
     /// Measure this machine's GPUs as this node of the cluster
     #[arg(long, value_name = "NAME")]

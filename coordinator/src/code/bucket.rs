@@ -110,7 +110,8 @@ impl HttpConnector for Connector {
 
 /// Returns Mozilla's CAs as PEM.
 fn public_cas() -> String {
-    let pem = |ca: &[u8]| format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", BASE64_STANDARD.encode(ca));
+    let pem =
+        |ca: &[u8]| format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", BASE64_STANDARD.encode(ca));
     webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().map(|ca| pem(ca)).collect()
 }
 

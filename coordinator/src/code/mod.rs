@@ -26,8 +26,8 @@ use protocol::resources::Span;
 
 use crate::handle::{Handle, ReadError};
 use aliases::Alias;
-use peers::Peers;
 pub use bucket::{BadBucket, Bucket};
+use peers::Peers;
 use store::Store;
 pub use store::{FOLDER, Location, RESERVE, delete_unfinished};
 pub use upkeep::{in_use, index_of};

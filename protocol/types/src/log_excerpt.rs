@@ -39,7 +39,9 @@ pub(crate) fn is_note_on_missing(line: &[u8]) -> bool {
 /// Returns the note on the gap of an [`Excerpt`] for a reader who has some of the lines in that gap.
 pub(crate) fn note_on_rest_of_gap(note: &[u8]) -> Vec<u8> {
     match note.strip_prefix(LINES_NOTE.as_bytes()) {
-        Some(count) if count.first().is_some_and(u8::is_ascii_digit) => [LINES_NOTE.as_bytes(), b"up to ", count].concat(),
+        Some(count) if count.first().is_some_and(u8::is_ascii_digit) => {
+            [LINES_NOTE.as_bytes(), b"up to ", count].concat()
+        }
         _ => note.to_vec(),
     }
 }

@@ -308,7 +308,10 @@ mod tests {
         let note = "[lines of this log that are not kept: 2]\n";
         let excerpt = timed(&[(1, "a\n")]) + note + &timed(&[(4, "d\n"), (5, "e\n")]);
         let whole = [(1, "a\n"), (2, "b\n"), (3, "c\n"), (4, "d\n")];
-        assert_eq!(passed(false, &[&timed(&whole[..2]), &excerpt]), "a\nb\n[lines of this log that are not kept: up to 2]\nd\ne\n");
+        assert_eq!(
+            passed(false, &[&timed(&whole[..2]), &excerpt]),
+            "a\nb\n[lines of this log that are not kept: up to 2]\nd\ne\n"
+        );
         assert_eq!(passed(false, &[&excerpt]), format!("a\n{note}d\ne\n"));
         assert!(passed(false, &[&timed(&[(1, "a\n"), (2, "half")]), &excerpt]).starts_with("a\nhalf\n[lines"));
         assert_eq!(passed(false, &[&timed(&whole), &excerpt]), "a\nb\nc\nd\ne\n");

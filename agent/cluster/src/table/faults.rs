@@ -119,7 +119,12 @@ impl Table {
         let Some(of) = &row.kubernetes else {
             return holding(&|allocation| allocation.devices.iter().any(|share| usize::from(share.device) == device));
         };
-        match attempts_on_device(devices, device, of, of.known_owners(devices, row.pod_devices.as_deref(), &self.allocations)) {
+        match attempts_on_device(
+            devices,
+            device,
+            of,
+            of.known_owners(devices, row.pod_devices.as_deref(), &self.allocations),
+        ) {
             Some(attempts_using) => {
                 attempts_using.into_iter().filter(|attempt| self.allocations.has(*attempt)).collect()
             }

@@ -258,7 +258,8 @@ impl Table {
         for (at, device) in self.devices[*first..first + count].iter_mut().enumerate() {
             let id = listed.get(at).map(|listed| &listed.id);
             if device.names.as_ref().map(|names| &names.uuid) != id {
-                device.names = id.map(|id| Box::new(DeviceNames { uuid: id.clone(), slices: Box::default(), minor: None }));
+                device.names =
+                    id.map(|id| Box::new(DeviceNames { uuid: id.clone(), slices: Box::default(), minor: None }));
             }
         }
     }

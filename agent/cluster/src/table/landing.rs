@@ -38,7 +38,8 @@ impl Table {
     /// Returns the CPU and memory that an attempt's pods of one group request, on the node where that is most.
     pub(crate) fn pod_size(&self, attempt: AttemptId, group: &GroupName) -> Resources {
         let nodes = self.kubernetes.pods_of.get(&attempt).into_iter().flatten();
-        let sizes = nodes.filter_map(|name| Some(self.kubernetes_node(name)?.pods.members.of_group(attempt, group).each()));
+        let sizes =
+            nodes.filter_map(|name| Some(self.kubernetes_node(name)?.pods.members.of_group(attempt, group).each()));
         sizes.fold(Resources::ZERO, |most, size| most.most(&size))
     }
 

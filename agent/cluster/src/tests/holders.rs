@@ -265,7 +265,8 @@ fn busy_devices_are_no_ghosts_under_any_naming_scheme() {
         let mut s = DeviceTable::new(4, &[]);
         assert!(s.launch(1, 2, 1_000));
         s.pods(4, &[("ours", Some(1), 2)]);
-        let read = |index| DeviceReport { minor: Some(3 - index), ..device(index, Some(u64::from(index / 2) * 60_000)) };
+        let read =
+            |index| DeviceReport { minor: Some(3 - index), ..device(index, Some(u64::from(index / 2) * 60_000)) };
         s.table.node_frame(&frame("a", 2, true, (0..4).map(read).collect()), MonotonicMs(0));
         s.sequence = 2;
         s.holders(known(&[held("ours", &names)]));

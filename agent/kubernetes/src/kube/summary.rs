@@ -295,8 +295,12 @@ mod tests {
     #[test]
     fn remapped_row_alone_makes_no_gpu_sick() {
         for (reason, is_sick) in [(r#"{"63":true}"#, false), (r#"{"63":true,"79":true}"#, true), ("XID", true)] {
-            let condition =
-                Condition { kind: "XidCriticalError".into(), status: "True".into(), reason: Some(reason.into()), message: None };
+            let condition = Condition {
+                kind: "XidCriticalError".into(),
+                status: "True".into(),
+                reason: Some(reason.into()),
+                message: None,
+            };
             assert_eq!(gpu_condition(&condition).is_some(), is_sick, "{reason}");
         }
     }

@@ -126,7 +126,8 @@ impl LogSpace {
             return;
         }
         let is_recent = |since: &Instant| since.elapsed() < COPY_TIME;
-        let mut recent = Vec::from_iter(self.ended.values().filter(|(_, since)| is_recent(since)).map(|(size, _)| *size));
+        let mut recent =
+            Vec::from_iter(self.ended.values().filter(|(_, since)| is_recent(since)).map(|(size, _)| *size));
         let share = fair_share(&mut recent, room).max(MIN_SHARE);
         // The coordinators may lack these, so they lose their middle before any is deleted.
         for (path, (own, _)) in self.ended.iter_mut().filter(|(_, (own, since))| *own > share && is_recent(since)) {

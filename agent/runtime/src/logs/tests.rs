@@ -222,7 +222,9 @@ fn logs_that_may_not_be_copied_yet_lose_only_their_middle() {
     all.iter_mut().for_each(|logs| logs.write("w-0", 0..30_000));
     let ended = Vec::from_iter(all.iter().map(|logs| AttemptLogs { path: logs.folder.path().into(), is_live: false }));
     let folder = tempfile::tempdir().unwrap();
-    LogSpace::new(folder.path().into(), LogLimits { total: 3 * 1024 * KIB, ..LogLimits::default() }).keep_limits(&ended).unwrap();
+    LogSpace::new(folder.path().into(), LogLimits { total: 3 * 1024 * KIB, ..LogLimits::default() })
+        .keep_limits(&ended)
+        .unwrap();
     for logs in &all {
         let log = logs.read("w-0", LogHints::default());
         assert!(log.starts_with("line 0\n") && log.contains("not kept"), "{}", &log[..100]);

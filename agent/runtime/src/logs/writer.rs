@@ -77,7 +77,8 @@ impl LogWriter {
     /// Returns the segments of a member.
     pub fn segments(&self, name: &str) -> Vec<Segment> {
         let Some(member) = self.members.get(name) else { return vec![] };
-        let mut all = Vec::from_iter(member.segments.iter().map(|(offset, _)| Segment::of(&self.folder, name, *offset)));
+        let mut all =
+            Vec::from_iter(member.segments.iter().map(|(offset, _)| Segment::of(&self.folder, name, *offset)));
         if all.last().map_or(0, |last| last.offset + last.length()) < member.end {
             all.push(Segment::of(&self.folder, name, member.end));
         }

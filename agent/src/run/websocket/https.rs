@@ -36,7 +36,8 @@ impl FromStr for CoordinatorUrl {
 
     fn from_str(text: &str) -> Result<Self, BadUrl> {
         let url = Url::parse(text).map_err(|_| BadUrl)?;
-        let is_plain = url.username().is_empty() && url.password().is_none() && url.query().or(url.fragment()).is_none();
+        let is_plain =
+            url.username().is_empty() && url.password().is_none() && url.query().or(url.fragment()).is_none();
         (is_plain && matches!(url.scheme(), "https" | "http")).then_some(Self(url)).ok_or(BadUrl)
     }
 }
@@ -60,8 +61,10 @@ impl Https {
         let host = url.0.host_str().unwrap_or_default().trim_matches(['[', ']']).to_owned();
         let verifier = Arc::new(OnlyProxies { host, provider: provider.clone() });
         let versions = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-        let tls = versions.map_err(failed)?.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
-        let builder = reqwest::Client::builder().tls_backend_preconfigured(tls).redirect(reqwest::redirect::Policy::none());
+        let tls =
+            versions.map_err(failed)?.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
+        let builder =
+            reqwest::Client::builder().tls_backend_preconfigured(tls).redirect(reqwest::redirect::Policy::none());
         Ok(Self { url, client: builder.pool_max_idle_per_host(0).build().map_err(failed)? })
     }
 
@@ -85,7 +88,8 @@ impl Https {
             .read_buffer_size(READ_BUFFER)
             .max_frame_size(Some(MAX_MESSAGE))
             .max_message_size(Some(MAX_MESSAGE));
-        Ok(WebSocketStream::from_raw_socket(response.upgrade().await.map_err(failed)?, Role::Client, Some(config)).await)
+        Ok(WebSocketStream::from_raw_socket(response.upgrade().await.map_err(failed)?, Role::Client, Some(config))
+            .await)
     }
 }
 

@@ -148,7 +148,8 @@ async fn carry(
             }
         }
     };
-    let write = stream::poll_fn(|context| to_send.poll_recv(context)).map(|bytes| Ok(tungstenite::Message::binary(bytes)));
+    let write =
+        stream::poll_fn(|context| to_send.poll_recv(context)).map(|bytes| Ok(tungstenite::Message::binary(bytes)));
     tokio::select! {
         () = read => {}
         _ = write.forward(sink) => {}

@@ -72,10 +72,7 @@ impl WebSocket {
     }
 }
 
-async fn forward<E>(
-    mut socket: Socket,
-    messages: impl Stream<Item = Result<String, E>>,
-) -> Result<(), Error> {
+async fn forward<E>(mut socket: Socket, messages: impl Stream<Item = Result<String, E>>) -> Result<(), Error> {
     let mut messages = pin!(messages);
     let mut pings = tokio::time::interval_at(tokio::time::Instant::now() + PING_INTERVAL, PING_INTERVAL);
     loop {

@@ -122,7 +122,12 @@ async fn connect(to: SocketAddr) -> io::Result<UdpSocket> {
 }
 
 /// Passes on up to `limit` messages.
-async fn to_replicas(incoming: &mut mpsc::Receiver<bytes::Bytes>, own: &UdpSocket, peer: Option<&UdpSocket>, limit: usize) {
+async fn to_replicas(
+    incoming: &mut mpsc::Receiver<bytes::Bytes>,
+    own: &UdpSocket,
+    peer: Option<&UdpSocket>,
+    limit: usize,
+) {
     for _ in 0..limit {
         let Some(message) = incoming.recv().await else { return };
         // QUIC sends lost packets again.
@@ -134,7 +139,11 @@ async fn to_replicas(incoming: &mut mpsc::Receiver<bytes::Bytes>, own: &UdpSocke
     }
 }
 
-async fn to_client(outgoing: &mpsc::Sender<Vec<u8>>, own: &UdpSocket, peer: Option<&UdpSocket>) -> Result<(), RelayError> {
+async fn to_client(
+    outgoing: &mpsc::Sender<Vec<u8>>,
+    own: &UdpSocket,
+    peer: Option<&UdpSocket>,
+) -> Result<(), RelayError> {
     let mut of_own = [0; MAX_MESSAGE - 1];
     let mut of_peer = [0; MAX_MESSAGE - 1];
     loop {

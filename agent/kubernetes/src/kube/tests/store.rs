@@ -42,8 +42,11 @@ fn pod(n: u8, cpu_milli: u64, attempt: Option<u8>) -> PodSummary {
     let gpus = [("nvidia.com/gpu", cpu_milli % 3), ("nvidia.com/mig-1g.10gb", cpu_milli % 4)];
     let gpus = gpus.into_iter().filter(|(_, units)| *units > 0).map(|(name, units)| (name.into(), units)).collect();
     let attempt = attempt.map(|a| AttemptId { workload: Uid(a.into()), number: AttemptNumber(1) });
-    let member =
-        (cpu_milli % 5 < 4).then(|| MemberPod { group: "w".parse().unwrap(), is_terminating: cpu_milli % 5 == 1, takes: Default::default() });
+    let member = (cpu_milli % 5 < 4).then(|| MemberPod {
+        group: "w".parse().unwrap(),
+        is_terminating: cpu_milli % 5 == 1,
+        takes: Default::default(),
+    });
     PodSummary { node: name(n), takes: Ok(Takes { cpu_milli, memory_mib: 0, gpus }), attempt, member, name: None }
 }
 

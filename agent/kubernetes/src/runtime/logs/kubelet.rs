@@ -67,7 +67,8 @@ impl Response {
         let mut bytes = [&std::mem::take(&mut self.untimed), chunk].concat();
         let last_line = bytes.iter().rposition(|byte| *byte == b'\n').map(|end| end + 1);
         let start = last_line.or((!self.is_within_line).then_some(0));
-        if let Some(start) = start.filter(|at| bytes.len() - at < MAX_ERROR && split_time_ns(&bytes[*at..]).0.is_none()) {
+        if let Some(start) = start.filter(|at| bytes.len() - at < MAX_ERROR && split_time_ns(&bytes[*at..]).0.is_none())
+        {
             self.untimed = bytes.split_off(start);
         }
         self.is_within_line = bytes.last().map_or(self.is_within_line, |byte| *byte != b'\n');
@@ -280,7 +281,8 @@ impl RunLog {
         let Some(pod) = self.shared.seen.pod(self.attempt, &self.source.pod) else { return false };
         let is_own = |run: &Source| run.uid == self.source.uid && run.restarts == self.source.restarts;
         let Some(run) = runs(&pod, Some(&self.source.container)).into_iter().find(is_own) else { return false };
-        (has_ended(&pod) && run.stage != Stage::Previous) || run.finished_ns.is_some_and(|end| time_ns < end + SECOND_NS)
+        (has_ended(&pod) && run.stage != Stage::Previous)
+            || run.finished_ns.is_some_and(|end| time_ns < end + SECOND_NS)
     }
 
     fn last_time(&self) -> Option<u64> {

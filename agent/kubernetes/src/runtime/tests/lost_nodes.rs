@@ -140,7 +140,10 @@ async fn only_a_terminated_machine_needs_no_person() {
         let server = ApiServer::default();
         let condition =
             json!({"type": "InstanceTerminating", "status": status, "lastTransitionTime": "2099-01-01T00:00:00Z"});
-        server.put("nodeclaims", json!({"metadata": {"name": "c"}, "status": {"nodeName": "n", "conditions": [condition]}}));
+        server.put(
+            "nodeclaims",
+            json!({"metadata": {"name": "c"}, "status": {"nodeName": "n", "conditions": [condition]}}),
+        );
         let (runtime, mut events, order) = launched(&server).await;
         server.remove("nodes");
         runtime.shared.seen.put(order.attempt, ObservedObject::Pod(Box::new(pod("b-1", "workers", running()))));

@@ -65,6 +65,7 @@ use crate::token_keys::TokenKeys;
 use planner_memory::PlannerMemory;
 use pools::Pools;
 
+pub use additions::Additions;
 pub use archive::{Archive, Archived, ArchivedWorkload, KEPT_ENDED};
 pub use attempt::{Attempt, MAX_FREE_RETRIES, PROGRESS_MS};
 pub(crate) use avoided::doubled;
@@ -87,7 +88,6 @@ pub(crate) use prefetch::{PREFETCH_GROUP, prefetch};
 pub use protocol::api::reasons::{self, Avoided, UnmetDependency};
 pub use protocol::api::{InDoubtWorkload, RestoreStatus, UnknownAttempt};
 pub use queue_entry::{EquivalenceClass, Family, PoolClasses, QueueEntry, main_group};
-pub use additions::Additions;
 pub use refusals::{MAX_REFUSED_NODES, Refusals};
 pub use restored::{Restored, SKIPPED_ENTRIES, Stray};
 pub use runs::{Run, Runs, SkipReason};

@@ -112,15 +112,17 @@ impl Link {
         let mut reported = None;
         loop {
             tokio::time::sleep(SETUP_INTERVAL).await;
+            let (failed_orders, delayed_orders) = match &self.runtime {
+                AnyRuntime::Kubernetes(runtime) => (runtime.failed_node_orders(), runtime.delayed_node_orders()),
+                AnyRuntime::Process(_) => Default::default(),
+            };
             let setup = AgentSetup {
                 renewed_by: self.certificates.renewed_by(),
                 lacks_policies: *self.lacks_policies.borrow(),
                 disk: *self.disk.borrow(),
                 transport,
-                failed_orders: match &self.runtime {
-                    AnyRuntime::Kubernetes(runtime) => runtime.failed_node_orders(),
-                    AnyRuntime::Process(_) => vec![],
-                },
+                failed_orders,
+                delayed_orders,
             };
             let send = |queue: mpsc::Sender<_>| queue.try_send(AgentMessage::Setup(setup.clone())).is_ok();
             if reported.as_ref() != Some(&setup) && queue.upgrade().is_some_and(send) {

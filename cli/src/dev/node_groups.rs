@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use agent::runtime::kubernetes::{KubernetesSettings, ProvisioningClass};
 use anyhow::{Context, bail, ensure};
 use protocol::autoscaling::{Autoscaling, KARPENTER_SPOT, MAX_GROUP_NODES, MAX_NODE_GROUPS, NodeGroup, SPOT, not_spot};
 use protocol::ids::{NodeGroupName, Zone};
@@ -19,6 +20,9 @@ use super::topology::LevelSection;
 const MAX_PROPERTIES: usize = 64;
 const MAX_PRICE: f64 = 1e9;
 const MAX_TIMEOUT: Span = Span(7 * 24 * 3_600_000);
+/// The class of GKE's queued provisioning, and the taint of its nodes.
+const GKE_QUEUED_CLASS: &str = "queued-provisioning.gke.io";
+const GKE_QUEUED_TAINT: &str = "cloud.google.com/gke-queued";
 
 /// The `[autoscaling]` section.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
@@ -54,6 +58,9 @@ pub struct NodeGroupSection {
     timeout: Option<Span>,
     #[serde(default)]
     spot: bool,
+    provisioning_class: Option<String>,
+    #[serde(default)]
+    provisioning_parameters: BTreeMap<String, String>,
 }
 
 impl AutoscalingSection {
@@ -90,6 +97,17 @@ impl AutoscalingSection {
 }
 
 impl NodeGroupSection {
+    /// Adds what only the cluster's agent has to know about this group.
+    pub fn configure(&self, settings: &mut KubernetesSettings) {
+        let Some(name) = self.provisioning_class.clone() else { return };
+        let queued = Toleration { key: Some(GKE_QUEUED_TAINT.into()), ..Toleration::default() };
+        if name == GKE_QUEUED_CLASS && !settings.tolerations.contains(&queued) {
+            settings.tolerations.push(queued);
+        }
+        let class = ProvisioningClass { name, parameters: self.provisioning_parameters.clone() };
+        settings.provisioning_classes.insert(self.name.clone(), class);
+    }
+
     fn group(&self, levels: &[LevelSection]) -> anyhow::Result<NodeGroup> {
         let Self { max, boot_time, price, .. } = *self;
         ensure!((0.0..=MAX_PRICE).contains(&price), "price is {price}; write 0 to {MAX_PRICE}");
@@ -109,6 +127,16 @@ impl NodeGroupSection {
             properties <= MAX_PROPERTIES,
             "{properties} labels, taints and resources; at most {MAX_PROPERTIES} are allowed"
         );
+        match &self.provisioning_class {
+            Some(class) => ensure!(
+                is_label_key(&format!("{class}/name")),
+                "provisioning-class is {class:?}: write a name such as {GKE_QUEUED_CLASS}"
+            ),
+            None => ensure!(
+                self.provisioning_parameters.is_empty(),
+                "provisioning-parameters belong to a class: set provisioning-class too"
+            ),
+        }
         let sku = self.sku.as_deref().map(Sku::parse).transpose()?;
         let (selector, labels) = self.labels(sku.as_ref())?;
         let rules: Vec<_> = levels.iter().map(LevelSection::rule).collect();
@@ -213,6 +241,17 @@ mod tests {
     }
 
     #[test]
+    fn queued_provisioning_lets_all_jobs_tolerate_its_nodes() {
+        let class = format!("provisioning-class = '{GKE_QUEUED_CLASS}'");
+        let text = format!("{CLUSTER}{}{}{}", section("a", &class), section("b", &class), section("c", ""));
+        let cluster = Fleet::parse(&text).unwrap().clusters.remove(0);
+        let mut settings = KubernetesSettings::new(cluster.name);
+        cluster.node_groups.iter().for_each(|group| group.configure(&mut settings));
+        assert_eq!(settings.provisioning_classes.len(), 2);
+        assert_eq!(settings.tolerations, [GKE_QUEUED_TAINT.parse().unwrap()]);
+    }
+
+    #[test]
     fn price_is_rounded_up_to_thousandths() {
         for (written, milli) in [("0.0416", 42), ("55.04", 55_040), ("3", 3_000)] {
             let text = format!("{CLUSTER}{}", section("big", "").replace("55.04", written));
@@ -240,6 +279,8 @@ mod tests {
             (one("").replace("55.04", "1e10"), "write 0 to 1000000000"),
             (one("timeout = '8d'"), "at most 7days"),
             (one(&format!("labels = {{{labels}}}")), "at most 64 are allowed"),
+            (one("provisioning-class = 'Queued Provisioning'"), "write a name such as"),
+            (one("provisioning-parameters = {a = 'b'}"), "set provisioning-class too"),
             (one("").repeat(2), "listed twice"),
             (one("") + &section("small", "").replace("pool = 'small'", "pool = 'big', x = 'y'"), "tells them apart"),
             ((0..33).map(|number| section(&format!("g{number}"), "")).collect(), "at most 32"),

@@ -148,6 +148,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     if let Some(kubernetes) = &mut kubernetes {
         kubernetes.settings.model_rules = fleet.gpu_models.iter().map(|model| model.0.clone()).collect();
         kubernetes.settings.levels = fleet.topology.iter().map(|section| section.rule()).collect();
+        cluster.node_groups.iter().for_each(|group| group.configure(&mut kubernetes.settings));
         if let Some(image) = &fleet.autoscaling.placeholder_image {
             kubernetes.settings.placeholder_image.clone_from(image);
         }

@@ -476,6 +476,7 @@ impl Replica {
                 tick.is_storage_full = !self.settings.storage_limits.has_room_for_run(&self.state, &tick.key);
                 tick.max_queued = self.settings.max_queued.filter(|_| self.state.level >= engine::Level(8));
             }
+            self.sessions.quote_autoscaler(&self.state, &mut command);
             self.planned.extend(planned(&command));
             self.propose_in_batch(now, command);
         }

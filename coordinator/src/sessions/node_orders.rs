@@ -1,5 +1,6 @@
 //! Tells agents which nodes to ask their autoscalers for. Each message has all orders, so none can be missed or repeated.
 
+use engine::commands::{Command, ScaleStep};
 use engine::state::State;
 use protocol::autoscaling::{FailedOrder, ORDERS_REPEAT_MS, ScaleOrder};
 use protocol::control::CoordinatorMessage;
@@ -40,6 +41,16 @@ impl Sessions {
             }
         }
         actions
+    }
+
+    /// Adds the autoscaler's last words to a plan's command that ends an overdue scale-up.
+    pub fn quote_autoscaler(&self, state: &State, command: &mut Command) {
+        if let Command::Scale(scale) = command
+            && let Some(comment) = state.autoscaler_comment(scale.uid, &self.setups)
+            && let ScaleStep::Fail { reason, .. } = &mut scale.step
+        {
+            *reason += &format!("; {comment}");
+        }
     }
 }
 

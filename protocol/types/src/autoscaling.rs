@@ -122,7 +122,7 @@ pub struct ScaleOrder {
     pub demands: Vec<GroupDemand>,
 }
 
-/// An agent's report that the nodes of an order will not come.
+/// An agent's report on why the nodes of an order have not come.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
 #[serde(rename_all = "camelCase")]
 pub struct FailedOrder {

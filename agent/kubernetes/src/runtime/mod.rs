@@ -86,7 +86,7 @@ use tokio_util::task::TaskTracker;
 
 pub use logs::{KubernetesLog, LogError};
 pub use records::encoding::describe;
-pub use settings::{GuardSettings, KubernetesSettings, Pin, PullPolicy};
+pub use settings::{GuardSettings, KubernetesSettings, Pin, ProvisioningClass, PullPolicy};
 
 use agent_cluster::{Assignment, KnownAttempt, MemberAssignment};
 use agent_runtime::code::CodeCache;
@@ -211,6 +211,11 @@ impl KubernetesRuntime {
     /// Returns those of these orders whose nodes will not come.
     pub fn failed_node_orders(&self) -> Vec<FailedOrder> {
         self.shared.scaling.failures()
+    }
+
+    /// Returns what the autoscaler has last said about the other orders.
+    pub fn delayed_node_orders(&self) -> Vec<FailedOrder> {
+        self.shared.scaling.delays()
     }
 
     /// Returns whether attempts can end themselves here when the cluster is cut off.

@@ -1,12 +1,13 @@
 //! Settings of the Kubernetes runtime of one cluster.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use agent_runtime::LOG_RETENTION;
 use protocol::autoscaling::Autoscaling;
-use protocol::ids::ClusterName;
+use protocol::ids::{ClusterName, NodeGroupName};
 use protocol::kubernetes::Toleration;
 use protocol::quic::Address;
 use protocol::sku::ModelRule;
@@ -60,6 +61,15 @@ pub struct GuardSettings {
     pub address: Address,
 }
 
+/// How the Cluster Autoscaler is to fulfil the ProvisioningRequests for a node group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ProvisioningClass {
+    /// The request's `provisioningClassName`.
+    pub name: String,
+    /// The request's `parameters`.
+    pub parameters: BTreeMap<String, String>,
+}
+
 /// Settings of the Kubernetes runtime of one cluster.
 #[derive(Debug, Clone)]
 pub struct KubernetesSettings {
@@ -100,6 +110,8 @@ pub struct KubernetesSettings {
     pub levels: Vec<protocol::topology::LevelRule>,
     /// The cluster's node groups. The agent sets them from its description of the cluster.
     pub autoscaling: Option<Arc<Autoscaling>>,
+    /// The node groups that grow only through ProvisioningRequests of a class of their own.
+    pub provisioning_classes: BTreeMap<NodeGroupName, ProvisioningClass>,
     /// The image of the pods that ask for nodes. It must run without arguments until it is stopped.
     pub placeholder_image: String,
     /// The scheduler that places the pods. `None` is the cluster's default.
@@ -153,6 +165,7 @@ impl KubernetesSettings {
             model_rules: vec![],
             levels: vec![],
             autoscaling: None,
+            provisioning_classes: BTreeMap::new(),
             placeholder_image: "registry.k8s.io/pause:3.10".to_owned(),
             scheduler: None,
             log_folder: None,

@@ -44,17 +44,18 @@ pub async fn get(
 /// Explains a workload, without the names that a tenant may not see.
 pub fn of(view: &View<'_>, workload: &Workload, tenant: Option<&Session>) -> Explanation {
     let mut explanation = plan::explain_workload(view.state, view.capacity, view.memory, view.now, workload);
-    for note in notes_of_agents(view, &explanation) {
+    for note in notes_of_agents(view, workload, &explanation) {
         explanation.summary += &format!("; {note}");
     }
     Veil::over(tenant, view.state, workload, explanation)
 }
 
 /// Returns what agents report about a wait. The planner doesn't know that, because it is not in the log.
-fn notes_of_agents(view: &View<'_>, explanation: &Explanation) -> Vec<String> {
+fn notes_of_agents(view: &View<'_>, workload: &Workload, explanation: &Explanation) -> Vec<String> {
     let candidates = explanation.waiting.iter().flat_map(|waiting| &waiting.candidates);
     let full = candidates.filter(|candidate| disk_state(view, &candidate.cluster) == DiskState::Full);
-    full.map(|candidate| format!("the disk of cluster {}'s agent is full", candidate.cluster)).collect()
+    let disks = full.map(|candidate| format!("the disk of cluster {}'s agent is full", candidate.cluster));
+    disks.chain(view.state.autoscaler_comment(workload.uid, &view.status.agent_setups)).collect()
 }
 
 /// Returns an explanation as lines of text.

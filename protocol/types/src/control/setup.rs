@@ -27,6 +27,10 @@ pub struct AgentSetup {
     #[n(4, default)]
     #[serde(default, skip_serializing_if = "Transport::is_udp")]
     pub transport: Transport,
+    /// Its other current orders on which the autoscaler has commented. Their nodes may still come.
+    #[n(5, default)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub delayed_orders: Vec<FailedOrder>,
 }
 
 /// What carries the packets of an agent's QUIC connection.

@@ -49,6 +49,12 @@ fn until_objects(kubectl: &Kubectl<'_>, kind: &str, count: usize) -> anyhow::Res
     })
 }
 
+/// Sets the condition of a ProvisioningRequest.
+fn answer(kubectl: &Kubectl<'_>, name: &str, condition: Value) -> anyhow::Result<()> {
+    let patch = json!({"status": {"conditions": [condition]}}).to_string();
+    kubectl.run(&["patch", "provisioningrequest", name, NAMESPACE, "--type=merge", "--patch", &patch]).map(drop)
+}
+
 struct User<'a> {
     test_env: &'a TestEnvironment,
     api: Api,
@@ -99,6 +105,9 @@ pub fn short_delivery_moves_on(test_env: &TestEnvironment) -> anyhow::Result<Tes
     let template = until_objects(&north, "podtemplates", 1)?.remove(0);
     let expected = json!([{"podTemplateRef": {"name": template["metadata"]["name"]}, "count": 8}]);
     ensure!(request["spec"]["podSets"] == expected, "{request:#}");
+    let name = text(&request["metadata"]["name"]);
+    let answer = |condition: Value| answer(&north, &name, condition);
+    answer(json!({"type": "Accepted", "status": "True"}))?;
     deliver(&north, 0..5)?;
     user.until_printed(&["why", "big"], "5 of 8 have arrived")?;
     user.until_printed(&["forecast", "big"], "3 new nodes")?;
@@ -106,11 +115,6 @@ pub fn short_delivery_moves_on(test_env: &TestEnvironment) -> anyhow::Result<Tes
     ensure!(group["held"] == 5 && group["incoming"] == 3 && group["possible"] == 8, "{group:#}");
     until_objects(&south, "pods", 0)?;
 
-    let name = text(&request["metadata"]["name"]);
-    let answer = |condition: Value| {
-        let patch = json!({"status": {"conditions": [condition]}}).to_string();
-        north.run(&["patch", "provisioningrequest", &name, NAMESPACE, "--type=merge", "--patch", &patch])
-    };
     answer(json!({"type": "BookingExpired", "status": "True"}))?;
     wait_for("a new booking", TIMEOUT, || {
         let current = until_objects(&north, "provisioningrequests", 1)?.remove(0);
@@ -141,6 +145,54 @@ pub fn short_delivery_moves_on(test_env: &TestEnvironment) -> anyhow::Result<Tes
     deliver(&south, 8..14)?;
     user.until_running("next", "south")?;
     until_objects(&south, "pods", 0)?;
+    federation.stop()?;
+    Ok(TestResult::Passed)
+}
+
+/// The cheaper group's request gets no answer, as without `--enable-provisioning-requests`. The other group has GKE's
+/// queued provisioning. The event and the condition follow the sources of the Cluster Autoscaler and GKE's manual.
+pub fn waits_are_explained(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
+    let settings = Settings::with_fake_nodes(test_env.path("north"));
+    let binaries = programs(&[settings.tools(), vec![Tool::Kubectl]].concat())?;
+    let runtime = runtime()?;
+    let plane = runtime.block_on(with_h100_nodes(&binaries, settings, 0))?;
+    runtime.block_on(plane.serve(&[provisioning_requests()]))?;
+    let kubectl = Kubectl::of(test_env, &binaries, &plane)?;
+    let queued = format!(
+        "[[cluster.node-group]]\nname = 'queued'\nselector = {{'{}' = 'queued'}}\nsku = 'H100'\ngpus = 8\ncpu = 190\n\
+         memory = '1Ti'\nmax = 16\nprice = 40\nboot-time = '1h'\nprovisioning-class = 'queued-provisioning.gke.io'\n\
+         provisioning-parameters = {{maxRunDurationSeconds = '3600'}}\n",
+        POOL.0
+    );
+    let fleet = cluster("north", 30).replace("'10m'", "'45s'") + &queued;
+    let mut federation = Federation::prepare_of(test_env, 1, &["north"], &fleet)?;
+    federation.kubeconfigs = vec![plane.kubeconfig()];
+    let mut federation = federation.start_all()?;
+    let user = User { test_env, api: federation.another_api()? };
+
+    user.submit(&gang("big", (1, 8)))?;
+    let placeholder = until_objects(&kubectl, "pods", 1)?.remove(0)["metadata"].take();
+    until_objects(&kubectl, "provisioningrequests", 0)?;
+    let cause = "pod didn't trigger scale-up: 1 in backoff after failed scale-up";
+    let event = json!({
+        "apiVersion": "v1", "kind": "Event", "metadata": {"name": "backoff", "namespace": placeholder["namespace"]},
+        "involvedObject": {
+            "kind": "Pod", "namespace": placeholder["namespace"], "name": placeholder["name"], "uid": placeholder["uid"],
+        },
+        "source": {"component": "cluster-autoscaler"}, "reason": "NotTriggerScaleUp", "message": cause,
+    });
+    kubectl.give(&["create", "-f", "-"], &[event])?;
+    user.until_printed(&["why", "big"], cause)?;
+
+    let request = until_objects(&kubectl, "provisioningrequests", 1)?.remove(0);
+    user.until_printed(&["capacity"], cause)?;
+    ensure!(request["spec"]["provisioningClassName"] == "queued-provisioning.gke.io", "{request:#}");
+    ensure!(request["spec"]["parameters"] == json!({"maxRunDurationSeconds": "3600"}), "{request:#}");
+    let template = until_objects(&kubectl, "podtemplates", 1)?.remove(0);
+    ensure!(template.to_string().contains("cloud.google.com/gke-queued"), "{template:#}");
+    let waiting = json!({"type": "Provisioned", "status": "False", "reason": "QuotaExceeded", "message": "waiting"});
+    answer(&kubectl, &text(&request["metadata"]["name"]), waiting)?;
+    user.until_printed(&["why", "big"], "QuotaExceeded: waiting")?;
     federation.stop()?;
     Ok(TestResult::Passed)
 }

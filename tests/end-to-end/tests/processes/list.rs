@@ -173,6 +173,7 @@ const KUBERNETES: Tests = &[
     ("kubernetes::workloads_run_once_despite_agent_kill", kubernetes::placed_once),
     ("manifests::jobs_keep_kubernetes_semantics", manifests::follow_kubernetes),
     ("autoscaling::short_delivery_moves_gang_to_next_cluster", autoscaling::short_delivery_moves_on),
+    ("autoscaling::waits_are_explained", autoscaling::waits_are_explained),
     ("clouds::gpu_jobs_run_on_matching_nodes", clouds::run_gpu_jobs),
 ];
 

@@ -2,8 +2,10 @@
 //!
 //! One task compares the orders with the objects in the namespace [`PLACEHOLDERS`], and creates and deletes the
 //! difference. Names follow from the orders, so a new agent or a repeated request adds nothing. It uses
-//! ProvisioningRequests (`requests`) if the cluster serves them and the agent may list them, else `placeholders`.
+//! ProvisioningRequests (`requests`) if the cluster serves them, the agent may list them and an autoscaler answers them,
+//! else `placeholders`.
 
+mod events;
 mod objects;
 mod placeholders;
 mod requests;
@@ -27,7 +29,9 @@ use super::api_client::{ErrorKind, RequestError};
 use super::kinds::Manifest;
 use super::labels::{CLUSTER, MANAGED_BY, MANAGER};
 use super::shared::Shared;
+use events::AutoscalerEvents;
 use objects::Demand;
+use requests::Answers;
 
 /// The number of concurrent writes.
 const AT_ONCE: usize = 16;
@@ -48,6 +52,7 @@ struct ScalingState {
     /// The nodes of launches, which have no record at first.
     launched: BTreeMap<AttemptId, Vec<NodeName>>,
     failures: Vec<FailedOrder>,
+    delays: Vec<FailedOrder>,
 }
 
 fn nodes_of(placement: &[GroupPlacement]) -> Vec<NodeName> {
@@ -91,6 +96,10 @@ impl Scaling {
     pub(super) fn failures(&self) -> Vec<FailedOrder> {
         self.lock().failures.clone()
     }
+
+    pub(super) fn delays(&self) -> Vec<FailedOrder> {
+        self.lock().delays.clone()
+    }
 }
 
 /// The problem of a demand.
@@ -99,6 +108,8 @@ enum Trouble {
     Failed(String),
     /// The API server does not accept its objects, or the autoscaler has found no capacity so far.
     Rejected(String),
+    /// The autoscaler is still trying, for this reason.
+    Delayed(String),
 }
 
 /// The result of one comparison.
@@ -106,6 +117,8 @@ enum Trouble {
 struct Outcome {
     /// By the name of the demand.
     troubles: BTreeMap<String, Trouble>,
+    /// The names of the demands by the UIDs of their objects.
+    objects: BTreeMap<String, String>,
     /// False if there were no objects, and none are wanted.
     is_active: bool,
 }
@@ -116,6 +129,8 @@ pub(super) async fn run(shared: &Shared, autoscaling: &Autoscaling) {
     let mut rejected_since = BTreeMap::<String, Instant>::new();
     let mut is_active = false;
     let mut has_looked = None;
+    let mut answers = Answers::default();
+    let mut events = AutoscalerEvents::default();
     let began = Instant::now();
     loop {
         let pause = if is_active { shared.settings.look_every / 4 } else { shared.settings.sweep_every };
@@ -130,23 +145,29 @@ pub(super) async fn run(shared: &Shared, autoscaling: &Autoscaling) {
             continue;
         }
         has_looked = Some(Instant::now());
-        let outcome = reconcile(shared, &demands, &starting).await.unwrap_or_else(|error| {
+        let outcome = reconcile(shared, &demands, &starting, &mut answers).await.unwrap_or_else(|error| {
             tracing::warn!(%error, "the requests for nodes can't be compared with their objects");
             Outcome { is_active: true, ..Outcome::default() }
         });
         is_active = outcome.is_active;
-        rejected_since.retain(|name, _| outcome.troubles.contains_key(name));
-        let failures = demands.iter().filter_map(|demand| {
-            let reason = match outcome.troubles.get(&demand.name)? {
-                Trouble::Failed(reason) => reason,
-                Trouble::Rejected(reason) => {
+        rejected_since.retain(|name, _| matches!(outcome.troubles.get(name), Some(Trouble::Rejected(_))));
+        let comments = events.latest(shared, &outcome.objects).await;
+        let mut failures = vec![];
+        let mut delays = vec![];
+        for demand in &demands {
+            match outcome.troubles.get(&demand.name) {
+                Some(Trouble::Failed(reason)) => failures.push(demand.failure(reason)),
+                Some(Trouble::Rejected(reason)) => {
                     let since = rejected_since.entry(demand.name.clone()).or_insert_with(Instant::now);
-                    (since.elapsed() >= REJECTION_PATIENCE).then_some(reason)?
+                    failures.extend((since.elapsed() >= REJECTION_PATIENCE).then(|| demand.failure(reason)));
                 }
-            };
-            Some(demand.failure(reason))
-        });
-        scaling.lock().failures = failures.collect();
+                Some(Trouble::Delayed(reason)) => delays.push(demand.failure(reason)),
+                None => delays.extend(comments.get(&demand.name).map(|comment| demand.failure(comment))),
+            }
+        }
+        let mut state = scaling.lock();
+        state.failures = failures;
+        state.delays = delays;
     }
 }
 
@@ -154,14 +175,23 @@ async fn reconcile(
     shared: &Shared,
     demands: &[Demand<'_>],
     starting: &BTreeMap<NodeName, String>,
+    answers: &mut Answers,
 ) -> Result<Outcome, RequestError> {
-    let by_requests = requests::reconcile(shared, demands).await?;
-    let of_pods = if by_requests.is_some() { &[] } else { demands };
-    let mut outcome = placeholders::reconcile(shared, of_pods, starting).await?;
-    if let Some(by_requests) = by_requests {
-        outcome.is_active |= by_requests.is_active;
-        outcome.troubles = by_requests.troubles;
-    }
+    // Placeholders can't stand in for a group's own class, because such a group doesn't grow for pods.
+    let needs_request = |demand: &Demand<'_>| demand.class(&shared.settings).is_some();
+    answers.forget_others(demands);
+    let (mut of_pods, of_requests): (Vec<_>, Vec<_>) =
+        demands.iter().partition(|demand| !needs_request(demand) && answers.is_overdue(demand));
+    let by_requests = requests::reconcile(shared, &of_requests, answers).await?.unwrap_or_else(|| {
+        let (stranded, others): (Vec<_>, Vec<_>) = of_requests.into_iter().partition(|demand| needs_request(demand));
+        of_pods.extend(others);
+        let rejected = |demand: &Demand<'_>| (demand.name.clone(), Trouble::Rejected(requests::UNAVAILABLE.into()));
+        Outcome { troubles: stranded.into_iter().map(rejected).collect(), ..Outcome::default() }
+    });
+    let mut outcome = placeholders::reconcile(shared, &of_pods, starting).await?;
+    outcome.is_active |= by_requests.is_active || !demands.is_empty();
+    outcome.troubles.extend(by_requests.troubles);
+    outcome.objects.extend(by_requests.objects);
     Ok(outcome)
 }
 

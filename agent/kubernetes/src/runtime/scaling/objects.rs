@@ -1,5 +1,7 @@
 //! Lays out the pods that stand for a node.
 
+use std::time::Duration;
+
 use protocol::autoscaling::{Autoscaling, FailedOrder, GroupDemand, KARPENTER_SPOT, NodeGroup, ScaleOrder};
 use protocol::ids::NodeName;
 use protocol::kubernetes::{ARCH, GPU, HOSTNAME, Toleration, is_extended};
@@ -7,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::super::labels::{ATTEMPT, CLUSTER, MANAGED_BY, MANAGER};
 use super::super::manifests::{REQUIRED, hash, keep_node, toleration};
-use super::super::settings::KubernetesSettings;
+use super::super::settings::{KubernetesSettings, ProvisioningClass};
 use crate::kube::federation::FEDERATION;
 
 /// The label of all these objects. Its value is [`PLACEHOLDER`] or [`KEEPER`].
@@ -43,6 +45,15 @@ impl<'a> Demand<'a> {
 
     pub(super) fn nodes(&self) -> u32 {
         self.demand.nodes
+    }
+
+    pub(super) fn timeout(&self) -> Duration {
+        Duration::from_millis(self.group.timeout.0)
+    }
+
+    /// Returns the class of ProvisioningRequests that the fleet file names for the group.
+    pub(super) fn class<'s>(&self, settings: &'s KubernetesSettings) -> Option<&'s ProvisioningClass> {
+        settings.provisioning_classes.get(&self.group.name)
     }
 
     /// Returns a name that changes with the order, for objects that can't be changed.

@@ -34,7 +34,7 @@ fn is_keeper(pod: &Pod) -> bool {
 /// Creates and deletes pods. `starting` has the nodes of starting attempts, each with the name of its keeper.
 pub(super) async fn reconcile(
     shared: &Shared,
-    demands: &[Demand<'_>],
+    demands: &[&Demand<'_>],
     starting: &BTreeMap<NodeName, String>,
 ) -> Result<Outcome, RequestError> {
     let Shared { api, settings, .. } = shared;
@@ -42,10 +42,12 @@ pub(super) async fn reconcile(
     let own = selector(settings);
     let (found, _) = api.pages(&pods, &own).await?;
     let mut missing: BTreeMap<String, &Demand<'_>> = BTreeMap::new();
-    for demand in demands {
+    for &demand in demands {
         missing.extend((0..demand.nodes()).map(|index| (format!("{}-{index}", demand.name), demand)));
     }
     let is_active = !found.is_empty() || !missing.is_empty();
+    let demand_of = |pod: &Pod| Some((pod.metadata.uid.clone()?, missing.get(name_of(pod))?.name.clone()));
+    let objects = found.iter().filter(|pod| node_of(pod).is_none()).filter_map(demand_of).collect();
     let mut surplus = vec![];
     let mut to_keep = BTreeMap::new();
     let mut kept = BTreeSet::new();
@@ -75,5 +77,5 @@ pub(super) async fn reconcile(
     stream::iter(surplus).map(delete).buffer_unordered(AT_ONCE).try_collect::<()>().await?;
     let new = missing.into_iter().map(|(name, demand)| (demand.name.clone(), pod(&name, demand.template(settings))));
     let new = new.collect();
-    Ok(Outcome { troubles: create_all(shared, new).await, is_active })
+    Ok(Outcome { troubles: create_all(shared, new).await, objects, is_active })
 }

@@ -1,9 +1,11 @@
 //! Opens and closes scale-ups. Maximums and the cap on spending depend on capacity, so only the planner checks them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use protocol::autoscaling::FailedOrder;
-use protocol::ids::{NodeGroupName, Term, Uid};
+use protocol::control::AgentSetup;
+use protocol::ids::{ClusterName, NodeGroupName, Term, Uid};
 
 use super::context::CommandContext;
 use super::{Command, MAX_REASON, Outcome, Refusal};
@@ -38,14 +40,27 @@ pub enum ScaleStep {
 
 impl State {
     /// Returns the command for a failure that a cluster's agent reports, unless that is outdated.
-    pub fn fail_order(&self, cluster: &protocol::ids::ClusterName, failed: &FailedOrder) -> Option<Command> {
-        let open = self.scale_ups.open.get(&failed.workload)?;
-        let is_current = open.cluster == *cluster
-            && open.deadline == failed.deadline
-            && open.demands.iter().any(|demand| demand.group == failed.group);
-        let reason = failed.reason.chars().map(|c| if c.is_control() { ' ' } else { c }).take(MAX_REASON).collect();
+    pub fn fail_order(&self, cluster: &ClusterName, failed: &FailedOrder) -> Option<Command> {
+        let reason = self.reason_if_current(cluster, failed)?;
         let step = ScaleStep::Fail { groups: vec![failed.group.clone()], reason };
-        is_current.then(|| Command::Scale(Box::new(Scale { term: self.term, uid: failed.workload, step })))
+        Some(Command::Scale(Box::new(Scale { term: self.term, uid: failed.workload, step })))
+    }
+
+    /// Returns a quote of what the autoscaler says about a workload's open scale-up, from the agents' reports.
+    pub fn autoscaler_comment(&self, uid: Uid, setups: &BTreeMap<ClusterName, AgentSetup>) -> Option<String> {
+        let cluster = &self.scale_ups.open.get(&uid)?.cluster;
+        let mut delays = setups.get(cluster)?.delayed_orders.iter().filter(|delay| delay.workload == uid);
+        let reason = delays.find_map(|delay| self.reason_if_current(cluster, delay))?;
+        Some(format!("the autoscaler reports \"{reason}\""))
+    }
+
+    fn reason_if_current(&self, cluster: &ClusterName, report: &FailedOrder) -> Option<String> {
+        let open = self.scale_ups.open.get(&report.workload)?;
+        let is_current = open.cluster == *cluster
+            && open.deadline == report.deadline
+            && open.demands.iter().any(|demand| demand.group == report.group);
+        let one_line = report.reason.chars().map(|c| if c.is_control() { ' ' } else { c });
+        is_current.then(|| one_line.take(MAX_REASON).collect())
     }
 
     fn check_scale_up(&self, uid: Uid, new: &ScaleUp) -> Result<(), &'static str> {

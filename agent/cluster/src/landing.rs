@@ -40,7 +40,7 @@ impl Agent {
 impl TrackedAttempt {
     /// Notes by how much its pods exceed their order. Returns true if that has grown.
     fn note_pod_sizes(&mut self, table: &Table) -> bool {
-        let Some(Launched { order, .. }) = &self.launched else { return false };
+        let Some(Launched { order, .. }) = self.launched.as_deref() else { return false };
         let known = &mut self.progress.report.additions;
         let mut additions = BTreeMap::new();
         let mut has_grown = false;

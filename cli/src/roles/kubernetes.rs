@@ -9,7 +9,7 @@ use agent::kube::leadership::{LeaseSettings, LeaseTimes, lease_name};
 use agent::kube::review::NodeTokens;
 use agent::run::Kubernetes;
 use agent::runtime::kubernetes::{GuardSettings, KubernetesSettings, Pin, PullPolicy};
-use protocol::ids::ClusterName;
+use protocol::ids::{ClusterName, Namespace};
 use protocol::kubernetes::Toleration;
 use protocol::quic::Address;
 use protocol::resources::Span;
@@ -55,6 +55,14 @@ pub struct KubernetesArgs {
     /// and be allowed to create and delete pods there
     #[arg(long, requires = "kubernetes", value_name = "NAME", default_value = "spark")]
     pub spark_service_account: String,
+    /// A namespace that the Spark operator watches; in others, the agent submits Spark workloads itself
+    /// (repeatable) [default: all]
+    #[arg(long = "spark-operator-namespace", requires = "kubernetes", value_name = "NAME")]
+    pub spark_operator_namespaces: Vec<Namespace>,
+    /// A range of the API server's addresses that may reach Ray clusters, for a KubeRay with
+    /// useKubernetesProxy (repeatable)
+    #[arg(long = "kuberay-source", requires = "kubernetes", value_name = "CIDR")]
+    pub kuberay_sources: Vec<ipnet::IpNet>,
     /// The priority class of all pods, for the cluster's own scheduler [default: the cluster's
     /// default]
     #[arg(long, requires = "kubernetes", value_name = "NAME")]
@@ -204,6 +212,8 @@ impl KubernetesArgs {
                 .zip(self.guard_address.clone())
                 .map(|(image, address)| GuardSettings { image, address }),
             spark_service_account: self.spark_service_account.clone(),
+            spark_operator_namespaces: self.spark_operator_namespaces.iter().map(ToString::to_string).collect(),
+            kuberay_sources: self.kuberay_sources.iter().map(|range| range.trunc().to_string()).collect(),
             priority_class: self.priority_class.clone(),
             non_preemptible_priority_class: self.firm_priority_class.clone(),
             pod_annotations: pairs(&self.pod_annotations),

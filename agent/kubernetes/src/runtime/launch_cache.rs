@@ -37,8 +37,8 @@ pub(super) struct LaunchCache {
     pub priority_classes: ResponseCache<(), Arc<[PriorityClass]>>,
     /// The Services of each namespace with a serving workload.
     pub services: ResponseCache<String, Arc<[Service]>>,
-    /// Whether KubeRay accepts tokens for Ray.
-    pub takes_ray_tokens: ResponseCache<(), bool>,
+    /// Whether KubeRay is 1.6 or later.
+    pub is_kuberay_supported: ResponseCache<(), bool>,
 }
 
 impl LaunchCache {
@@ -50,7 +50,7 @@ impl LaunchCache {
             has_resource_slices: ResponseCache::new(MIN_AGE, MIN_AGE),
             priority_classes: ResponseCache::new(MIN_AGE, MIN_AGE),
             services: ResponseCache::new(MIN_AGE, MAX_AGE),
-            takes_ray_tokens: ResponseCache::new(MAX_AGE, MAX_AGE),
+            is_kuberay_supported: ResponseCache::new(MAX_AGE, MAX_AGE),
         }
     }
 }

@@ -92,6 +92,10 @@ pub struct KubernetesSettings {
     /// The service account of Spark drivers, which needs the right to create and delete pods,
     /// services and config maps in its namespace.
     pub spark_service_account: String,
+    /// The namespaces that the Spark operator watches, or none for all. Elsewhere the agent submits applications itself.
+    pub spark_operator_namespaces: Vec<String>,
+    /// The address ranges from which KubeRay's requests come if they pass through the API server.
+    pub kuberay_sources: Vec<String>,
     /// The priority class of workloads' pods. `None` is the cluster's default.
     pub priority_class: Option<String>,
     /// The priority class of non-preemptible workloads. `None` if it is [`Self::priority_class`].
@@ -157,6 +161,8 @@ impl KubernetesSettings {
             pull_policy: None,
             guards: None,
             spark_service_account: "spark".to_owned(),
+            spark_operator_namespaces: vec![],
+            kuberay_sources: vec![],
             priority_class: None,
             non_preemptible_priority_class: None,
             pod_annotations: vec![],

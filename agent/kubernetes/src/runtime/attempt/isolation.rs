@@ -15,7 +15,14 @@ use super::context::AttemptContext;
 /// Returns `None` for batch workloads.
 pub(super) async fn choose(context: &AttemptContext, order: &LaunchOrder) -> Result<Option<Isolation>, AttemptState> {
     let ray_token = match order.spec.framework() {
-        Ok(Framework::Ray) if can_require_token(order) && takes_ray_tokens(context).await? => {
+        Ok(Framework::Ray) if !is_kuberay_supported(context).await? => {
+            return Err(infrastructure(
+                "this cluster's KubeRay is older than 1.6, and could submit a job twice after the loss of its head: \
+                 upgrade KubeRay and its CRDs"
+                    .to_owned(),
+            ));
+        }
+        Ok(Framework::Ray) if can_require_token(order) => {
             let no_token = |cause| infrastructure(format!("no token for Ray could be generated: {cause}"));
             Some(Key::new_text().map_err(no_token)?)
         }
@@ -33,9 +40,9 @@ fn can_require_token(order: &LaunchOrder) -> bool {
     !is_chosen && order.spec.ray_version().is_none_or(|version| version >= RAY_WITH_TOKENS)
 }
 
-/// Returns whether the cluster's KubeRay accepts a token of the agent (1.6 and later). A dry run of a
-/// `RayJob` shows that: an unknown field is reported before anything else is checked.
-async fn takes_ray_tokens(context: &AttemptContext) -> Result<bool, AttemptState> {
+/// Returns whether the cluster's KubeRay is 1.6 or later. A dry run of a `RayJob` with a field of that
+/// version shows that: an unknown field is reported before anything else is checked.
+async fn is_kuberay_supported(context: &AttemptContext) -> Result<bool, AttemptState> {
     let api = context.api();
     let object = json!({
         "apiVersion": Kind::RayJob.api_version(),
@@ -52,6 +59,6 @@ async fn takes_ray_tokens(context: &AttemptContext) -> Result<bool, AttemptState
             _ => Ok(Some(true)),
         }
     };
-    let ask = || context.shared.launch_cache.takes_ray_tokens.get_or_send(&(), api.permit(), send);
+    let ask = || context.shared.launch_cache.is_kuberay_supported.get_or_send(&(), api.permit(), send);
     Ok(context.read("checking KubeRay's version", ask).await?.unwrap_or_default())
 }

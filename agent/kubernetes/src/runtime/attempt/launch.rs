@@ -34,7 +34,7 @@ pub(super) async fn launch(
     check_namespace(context, &order.key.namespace)?;
     let _counted = CountedLaunch::new(&context.shared.launching);
     let spark_by = match order.spec.framework() {
-        Ok(Framework::Spark) => spark::submitter(context).await?,
+        Ok(Framework::Spark) => spark::submitter(context, order.key.namespace.as_str()).await?,
         _ => Default::default(),
     };
     let follows_plan = can_follow_plan(&order.spec, &context.shared.settings);

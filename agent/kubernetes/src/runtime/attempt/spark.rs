@@ -19,8 +19,12 @@ use crate::kube::Backoff;
 const DRIVER_RIGHTS: [(&str, &str); 5] =
     [("create", "pods"), ("delete", "pods"), ("get", "pods"), ("list", "pods"), ("watch", "pods")];
 
-/// Returns who submits Spark applications in this cluster now.
-pub(super) async fn submitter(context: &AttemptContext) -> Result<SparkSubmitter, AttemptState> {
+/// Returns who submits Spark applications in a namespace now.
+pub(super) async fn submitter(context: &AttemptContext, namespace: &str) -> Result<SparkSubmitter, AttemptState> {
+    let watched = &context.shared.settings.spark_operator_namespaces;
+    if !watched.is_empty() && watched.iter().all(|name| name != namespace) {
+        return Ok(SparkSubmitter::Agent);
+    }
     let kind = Kind::SparkApplication;
     let what = format!("checking whether the cluster has {kind}");
     let has_operator = context.read(&what, || has_kind(context.api(), kind)).await?;

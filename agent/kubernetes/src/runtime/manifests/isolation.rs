@@ -32,7 +32,7 @@ impl Layout<'_> {
         let mut ingress = vec![json!({"from": [{"podSelector": self.own_pods()}]})];
         if framework == Framework::Ray {
             // Pods of jobs have the label of an attempt, so none of them can pretend to be KubeRay.
-            ingress.push(json!({"from": [kuberay()], "ports": [{"port": DASHBOARD_PORT}]}));
+            ingress.push(json!({"from": self.kuberay_peers(), "ports": [{"port": DASHBOARD_PORT}]}));
         }
         Some(self.policy(&ingress))
     }
@@ -54,7 +54,13 @@ impl Layout<'_> {
             let target = |port: &Value| json!({"port": port.get("targetPort").unwrap_or(&port["port"])});
             ports.extend(service["spec"]["ports"].as_array().into_iter().flatten().map(target));
         }
-        self.policy(&[json!({"from": [{"podSelector": {}}, kuberay()]}), json!({"ports": ports})])
+        let peers = [vec![json!({"podSelector": {}})], self.kuberay_peers()].concat();
+        self.policy(&[json!({"from": peers}), json!({"ports": ports})])
+    }
+
+    fn kuberay_peers(&self) -> Vec<Value> {
+        let ranges = self.settings.kuberay_sources.iter().map(|range| json!({"ipBlock": {"cidr": range}}));
+        [kuberay()].into_iter().chain(ranges).collect()
     }
 
     fn policy(&self, ingress: &[Value]) -> Manifest {

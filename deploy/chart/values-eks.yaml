@@ -15,6 +15,8 @@ coordinator:
       service.beta.kubernetes.io/aws-load-balancer-scheme: internet-facing
       # Each load balancer has a single pod, which the addresses of all zones must reach.
       service.beta.kubernetes.io/aws-load-balancer-attributes: load_balancing.cross_zone.enabled=true
+      # By default, agents' packets would go to a replaced pod for five more minutes.
+      service.beta.kubernetes.io/aws-load-balancer-target-group-attributes: deregistration_delay.timeout_seconds=5,deregistration_delay.connection_termination.enabled=true
       # The default check is TCP on the UDP port, which always fails.
       service.beta.kubernetes.io/aws-load-balancer-healthcheck-protocol: HTTP
       service.beta.kubernetes.io/aws-load-balancer-healthcheck-port: "7701"

@@ -68,6 +68,16 @@ pub async fn preset(target: &Target, given: Option<Cloud>, out: &Out) -> anyhow:
     cloud.values(service.unwrap_or_default().text("spec.clusterIP"), out)
 }
 
+/// Returns the namespace label with which a rolling update waits for AWS's load balancers, if these values use them.
+pub fn readiness_gate_label(values: &Value) -> Option<&'static str> {
+    let outside = values.at("coordinator.outside");
+    let target = &outside["annotations"]["service.beta.kubernetes.io/aws-load-balancer-nlb-target-type"];
+    (outside["enabled"] == true && target == "ip").then(|| match outside.text("loadBalancerClass") {
+        "eks.amazonaws.com/nlb" => "eks.amazonaws.com/pod-readiness-gate-inject=enabled",
+        _ => "elbv2.k8s.aws/pod-readiness-gate-inject=enabled",
+    })
+}
+
 /// Returns some nodes. All of a large cluster would take minutes.
 async fn sample_nodes(target: &Target) -> anyhow::Result<Vec<Value>> {
     let list: Value = serde_json::from_str(&target.cluster.raw("/api/v1/nodes?limit=100").await?)?;
@@ -128,6 +138,17 @@ mod tests {
         assert!(!is_autopilot("v1.33.5-gke.1", &[json!({"metadata": {"name": "gke-a"}})]));
         assert!(!is_autopilot("v1.33.5-eks-1", &[]));
         assert!(Cloud::EksAuto.values("fd00::1", &Out::plain()).unwrap().to_string().contains("dualstack"));
+    }
+
+    #[test]
+    fn updates_wait_for_the_load_balancers_of_aws() {
+        let label = |cloud: Cloud| {
+            let mut preset = cloud.values("10.0.0.1", &Out::plain()).unwrap();
+            values::set(&mut preset, "coordinator.outside.enabled", true);
+            readiness_gate_label(&preset)?.split('/').next()
+        };
+        let labels = [Cloud::Eks, Cloud::EksAuto, Cloud::Gke].map(label);
+        assert_eq!(labels, [Some("elbv2.k8s.aws"), Some("eks.amazonaws.com"), None]);
     }
 
     #[test]

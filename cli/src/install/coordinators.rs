@@ -89,9 +89,12 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
     session.record.addresses.clone_from(&plan.addresses);
     session.save()?;
     write_secrets(&mut session, &mut plan, args.url.as_ref()).await?;
+    let effective = session.effective(&plan.values);
+    if let Some(label) = super::cloud::readiness_gate_label(&effective) {
+        session.target.cluster.run(&["label", "--overwrite", "namespace", &site.namespace, label]).await?;
+    }
     session.apply(&plan.values).await?;
     rollout::wait(&session, "coordinator", args.chart.wait()).await?;
-    let effective = session.effective(&plan.values);
     session.record.version = Some(VERSION.into());
     session.record.image = image_of(&effective);
     session.record.restart_together = false;

@@ -127,8 +127,10 @@ pub async fn wait(session: &Session<'_>, role: &str, limit: Duration) -> anyhow:
         "coordinator" => ("StatefulSet", "statefulsets.apps,pods,persistentvolumeclaims"),
         _ => ("Deployment", "deployments.apps,replicasets.apps,pods"),
     };
-    let began = Instant::now();
-    let mut last_healthy = began;
+    // A load balancer can take minutes to register each pod, so each pod gets the whole limit.
+    let mut progressed_at = Instant::now();
+    let mut most_ready = 0;
+    let mut last_healthy = progressed_at;
     let mut reported = None;
     loop {
         let objects: Vec<Value> = kubectl.list(kinds, &[&selector(role)]).await?;
@@ -148,7 +150,11 @@ pub async fn wait(session: &Session<'_>, role: &str, limit: Duration) -> anyhow:
                 }
             }
         }
-        let is_late = began.elapsed() >= limit;
+        if rollout.is_observed() && rollout.ready() > most_ready {
+            most_ready = rollout.ready();
+            progressed_at = Instant::now();
+        }
+        let is_late = progressed_at.elapsed() >= limit;
         match rollout.current.iter().find_map(|pod| Some((pod, Fault::of(pod)?))) {
             Some((pod, fault)) if is_late || last_healthy.elapsed() >= PERSISTENT => {
                 bail!(fault.explain(kubectl, pod, role).await)

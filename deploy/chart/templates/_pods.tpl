@@ -105,3 +105,13 @@ topologySpreadConstraints:
 {{- define "tidewater.flag" }}
 {{- printf "--%s=%s" (first .) (last .) | replace "$" "$$" | quote }}
 {{- end }}
+
+{{/* The namespace label with which AWS keeps a coordinator unready until its load balancer has registered it, if any. */}}
+{{- define "tidewater.readinessGateLabel" }}
+{{- with .Values.coordinator }}
+{{- $target := get (.outside.annotations | default dict) "service.beta.kubernetes.io/aws-load-balancer-nlb-target-type" }}
+{{- if and .enabled .outside.enabled (eq $target "ip") }}
+{{- eq (.outside.loadBalancerClass | default "") "eks.amazonaws.com/nlb" | ternary "eks.amazonaws.com" "elbv2.k8s.aws" }}/pod-readiness-gate-inject
+{{- end }}
+{{- end }}
+{{- end }}

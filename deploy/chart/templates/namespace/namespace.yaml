@@ -6,6 +6,9 @@ metadata:
   labels:
     pod-security.kubernetes.io/enforce: restricted
     pod-security.kubernetes.io/enforce-version: latest
+    {{- with include "tidewater.readinessGateLabel" . }}
+    {{ . }}: enabled
+    {{- end }}
     {{- with .Values.commonLabels }}
     {{- toYaml . | nindent 4 }}
     {{- end }}

@@ -39,6 +39,11 @@ pub fn cloud_values_meet_requirements(test_env: &TestEnvironment) -> anyhow::Res
             has(cloud.pod(COORDINATOR)?, "topologySpreadConstraints: [{topologyKey: topology.kubernetes.io/zone}]")?;
             has(cloud.spec("Service/coordinator-3-outside")?, "{type: LoadBalancer, externalTrafficPolicy: Local}")?;
         }
+        for (values, domain) in [(EKS, "elbv2.k8s.aws"), (EKS_AUTO, "eks.amazonaws.com")] {
+            let all = shell.render(&format!("{values} --set=createNamespace=true"))?;
+            let labels = &all.get("Namespace/gpu")?["metadata"]["labels"];
+            has(labels, &format!("{domain}/pod-readiness-gate-inject: enabled"))?;
+        }
         check_identities(shell)?;
         check_openshift(shell)
     })

@@ -220,6 +220,7 @@ node:
   # How its pods get NVIDIA's library:
   #   default        NVIDIA's container runtime is the default, as on AKS and on Amazon Linux
   #   runtime-class  that runtime is the RuntimeClass below, as with the GPU operator and k3s
+  #   nri            the GPU operator's NRI plugin adds it, if it allows management devices in the namespace below
   #   bottlerocket   privileged; also for EKS Auto Mode
   #   gke            privileged, with the driver mounted from the node; not for Autopilot
   flavor: default

@@ -10,8 +10,8 @@ pub struct KnownDevice {
     /// Its last report.
     pub report: DeviceReport,
     /// The last XID that made it unhealthy. It is kept until the driver is reloaded, because only
-    /// that or a reset fixes the GPU. A reset ends every process that uses NVML, including this
-    /// one.
+    /// that or a reset fixes the GPU. Both are refused while this process has NVML open, so its pod
+    /// leaves the node for them.
     pub sick_xid: Option<u64>,
 }
 

@@ -7,6 +7,9 @@ use super::target::Target;
 use super::{Json, helm, values};
 use crate::render::Out;
 
+/// The label that the GPU operator changes to stop the users of a node's driver.
+const DRIVER_CLIENT: &str = "nvidia.com/gpu.deploy.client";
+
 /// A service for which the chart has a values file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Cloud {
@@ -38,6 +41,7 @@ impl Cloud {
 pub enum NodeRole {
     Default,
     RuntimeClass,
+    Nri,
     Bottlerocket,
     Gke,
     Off,
@@ -122,9 +126,29 @@ pub async fn node_role(target: &Target, flavor: &str) -> anyhow::Result<NodeRole
         NodeRole::Bottlerocket
     } else if target.cluster.get::<Value>("runtimeclass", "nvidia").await?.is_some() {
         NodeRole::RuntimeClass
+    } else if has_nri_plugin(target).await {
+        NodeRole::Nri
     } else {
         NodeRole::Default
     })
+}
+
+/// Returns true if the GPU operator is in NRI mode, which has no RuntimeClass. Other clusters lack its kind.
+async fn has_nri_plugin(target: &Target) -> bool {
+    let policies: Vec<Value> = target.cluster.list("clusterpolicies.nvidia.com", &[]).await.unwrap_or_default();
+    policies.iter().any(|policy| policy.at("spec.cdi.nriPluginEnabled") == true)
+}
+
+/// Returns the node selector by which the GPU operator knows the pods to wait for before it changes a driver.
+pub async fn driver_client_selector(target: &Target) -> anyhow::Result<Option<Value>> {
+    Ok(all_have_client_label(&sample_nodes(target).await?).then(|| json!({DRIVER_CLIENT: "true"})))
+}
+
+/// The selector would keep the node role off GPU nodes without the label.
+fn all_have_client_label(nodes: &[Value]) -> bool {
+    let has_label = |node: &Value| node.at("metadata.labels").get(DRIVER_CLIENT).is_some();
+    let has_gpus = |node: &&Value| node.at("status.capacity").get("nvidia.com/gpu").is_some();
+    nodes.iter().any(has_label) && nodes.iter().filter(has_gpus).all(has_label)
 }
 
 #[cfg(test)]
@@ -149,6 +173,15 @@ mod tests {
         };
         let labels = [Cloud::Eks, Cloud::EksAuto, Cloud::Gke].map(label);
         assert_eq!(labels, [Some("elbv2.k8s.aws"), Some("eks.amazonaws.com"), None]);
+    }
+
+    #[test]
+    fn client_label_is_selected_only_if_no_gpu_node_lacks_it() {
+        let node = |labels| json!({"metadata": {"labels": labels}, "status": {"capacity": {"nvidia.com/gpu": "8"}}});
+        let managed = node(json!({DRIVER_CLIENT: "true"}));
+        assert!(all_have_client_label(&[managed.clone(), json!({})]));
+        assert!(!all_have_client_label(&[managed, node(json!({}))]));
+        assert!(!all_have_client_label(&[]));
     }
 
     #[test]

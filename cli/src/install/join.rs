@@ -199,6 +199,11 @@ async fn choose_values(
         let role = cloud::node_role(&session.target, source.text("node.flavor")).await?;
         session.out.note(&format!("Using the node role `{}` (see --node-role)", cloud::name(&role)));
         values::set(&mut values, "node", role.values());
+        if values.at("node.nodeSelector").is_null()
+            && let Some(selector) = cloud::driver_client_selector(&session.target).await?
+        {
+            values::set(&mut values, "node.nodeSelector", selector);
+        }
     }
     values::set(&mut values, "node.ca", access::read(&session.directory.path.join("ca/ca.pem"))?);
 

@@ -11,6 +11,9 @@
 {{- with include (printf "tidewater.%s.settings" (last .)) $root }}
 {{- $_ := set $annotations "checksum/settings" (sha256sum .) }}
 {{- end }}
+{{- if eq ($role.flavor | default "") "nri" }}
+{{- $_ := set $annotations "nvidia.cdi.k8s.io/container.node" "management.nvidia.com/gpu=all" }}
+{{- end }}
 {{- $labels := deepCopy $role.podLabels }}
 {{- if eq (dig "cloudIdentity" "provider" "" $role) "azure" }}
 {{- $_ := set $labels "azure.workload.identity/use" "true" }}
@@ -114,4 +117,16 @@ topologySpreadConstraints:
 {{- eq (.outside.loadBalancerClass | default "") "eks.amazonaws.com/nlb" | ternary "eks.amazonaws.com" "elbv2.k8s.aws" }}/pod-readiness-gate-inject
 {{- end }}
 {{- end }}
+{{- end }}
+
+{{/* Selects GPU nodes. The pod keeps NVML open, so it leaves a node while the driver or MIG is changed there. */}}
+{{- define "tidewater.node.affinity" }}
+{{- $affinity := deepCopy .Values.node.affinity | default (.Files.Get "files/gpu-nodes.yaml" | fromYaml) }}
+{{- $paused := list "paused-for-driver-upgrade" "paused-for-mig-change" "false" }}
+{{- $operator := dict "key" "nvidia.com/gpu.deploy.client" "operator" "NotIn" "values" $paused }}
+{{- $manual := dict "key" "tidewater.dev/node-role" "operator" "NotIn" "values" (list "off") }}
+{{- range dig "nodeAffinity" "requiredDuringSchedulingIgnoredDuringExecution" "nodeSelectorTerms" list $affinity }}
+{{- $_ := set . "matchExpressions" (concat (.matchExpressions | default list) (list $operator $manual) | uniq) }}
+{{- end }}
+{{- toYaml $affinity }}
 {{- end }}

@@ -35,11 +35,7 @@ spec:
       runtimeClassName: {{ $role.runtimeClassName | quote }}
       {{- end }}
       affinity:
-        {{- with $role.affinity }}
-        {{- toYaml . | nindent 8 }}
-        {{- else }}
-        {{- .Files.Get "files/gpu-nodes.yaml" | trim | nindent 8 }}
-        {{- end }}
+        {{- include "tidewater.node.affinity" . | nindent 8 }}
       {{- if or $role.podResourcesPath $privileged }}
       # Only root can access the kubelet's socket and its folder. The container runs as root without
       # capabilities, so it can open files of root, but change nothing.

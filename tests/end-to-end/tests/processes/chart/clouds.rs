@@ -44,9 +44,22 @@ pub fn cloud_values_meet_requirements(test_env: &TestEnvironment) -> anyhow::Res
             let labels = &all.get("Namespace/gpu")?["metadata"]["labels"];
             has(labels, &format!("{domain}/pod-readiness-gate-inject: enabled"))?;
         }
+        check_driver_maintenance(shell)?;
         check_identities(shell)?;
         check_openshift(shell)
     })
+}
+
+fn check_driver_maintenance(shell: &Shell<'_>) -> anyhow::Result<()> {
+    let all = shell.render("--set=node.flavor=nri")?;
+    let annotation = "nvidia.cdi.k8s.io/container.node: management.nvidia.com/gpu=all";
+    has(&all.spec(NODE)?["template"]["metadata"]["annotations"], annotation)?;
+    let required = &all.pod(NODE)?["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
+    for term in required["nodeSelectorTerms"].as_array().context("terms")? {
+        let paused = "{key: nvidia.com/gpu.deploy.client, operator: NotIn, values: [paused-for-driver-upgrade]}";
+        has(term, &format!("matchExpressions: [{paused}, {{key: tidewater.dev/node-role, values: ['off']}}]"))?;
+    }
+    Ok(())
 }
 
 fn check_identities(shell: &Shell<'_>) -> anyhow::Result<()> {

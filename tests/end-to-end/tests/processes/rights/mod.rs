@@ -134,8 +134,10 @@ pub fn finds_faults(_: &TestEnvironment) -> anyhow::Result<TestResult> {
 /// An agent with the rights of `deploy/agent/access` needs all of them, and no more.
 pub fn all_and_no_more(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     let binaries = programs(&[Settings::with_fake_nodes("").tools(), vec![Tool::Kubectl]].concat())?;
-    let definitions =
-        [binaries.operators_resources()?, kinds::crds().into(), vec![crate::compute_domains::crd()]].concat();
+    let mut node_claims = crate::kinds::samples::open_crd("karpenter.sh/v1", "NodeClaim", "nodeclaims");
+    node_claims["spec"]["scope"] = json!("Cluster");
+    let others = vec![crate::compute_domains::crd(), node_claims];
+    let definitions = [binaries.operators_resources()?, kinds::crds().into(), others].concat();
     let runtime = runtime()?;
     let settings = Settings { audit: Audit::Everything, ..Settings::with_fake_nodes(test_env.path("plane")) };
     let plane = runtime.block_on(async {

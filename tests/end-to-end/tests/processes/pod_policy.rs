@@ -52,7 +52,7 @@ pub fn holds(kubectl: &Kubectl<'_>) -> anyhow::Result<()> {
         (with("hostPID", json!(true)), &["free"], "may not use the node's network"),
         (container(json!({"privileged": true})), &["free"], "may not be privileged"),
         (add("IPC_LOCK"), &["training", "free"], "tidewater.dev/pods=gpu-training"),
-        (add("SYS_ADMIN"), &["free"], "may not add these capabilities"),
+        (add("SYS_ADMIN"), &["free"], "may not add these capabilities, as container "),
         (volume("/"), &["free"], "tidewater.dev/host-paths"),
         (volume("/data/sets"), &["training", "free"], "tidewater.dev/host-paths"),
         (volume("/data/../etc"), &[], ""),

@@ -71,7 +71,9 @@ spec:
         variables.containers.all(c, c.?securityContext.?capabilities.?add.orValue([]).all(added,
         added in variables.capabilities))
       messageExpression: >-
-        "jobs in namespace " + request.namespace + " may not add these capabilities. The label
+        "jobs in namespace " + request.namespace + " may not add these capabilities, as container " +
+        variables.containers.filter(c, !c.?securityContext.?capabilities.?add.orValue([]).all(added,
+        added in variables.capabilities))[0].name + " does. A service mesh needs its CNI plugin. The label
         tidewater.dev/pods=gpu-training on the namespace allows IPC_LOCK, and tidewater.dev/pods=privileged all"
       reason: Forbidden
     - expression: >-

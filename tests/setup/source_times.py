@@ -48,7 +48,9 @@ def set_times(sources: dict[str, Source], recorded: dict[str, Source], built_ns:
     for path, source in sources.items():
         earlier = recorded.get(path)
         if earlier is None or earlier.digest != source.digest:
-            wanted = source.time_ns if source.time_ns > built_ns else time.time_ns()
+            # A build of another checkout may have been killed after this edit, and before it renewed the record.
+            is_new_enough = source.time_ns > built_ns and not is_adopted
+            wanted = source.time_ns if is_new_enough else time.time_ns()
         else:
             # In the same checkout, a newer time may belong to a change that a running build has seen.
             wanted = earlier.time_ns if is_adopted else max(earlier.time_ns, source.time_ns)
@@ -64,14 +66,21 @@ def set_times(sources: dict[str, Source], recorded: dict[str, Source], built_ns:
             sources[path] = source._replace(time_ns=wanted)
 
 
+def read(record: Path) -> dict[str, Source]:
+    """Returns nothing for a missing or damaged record, so that everything is compiled."""
+    try:
+        return {path: Source(*row) for path, row in json.loads(record.read_text()).items()}
+    except (FileNotFoundError, ValueError):
+        return {}
+
+
 def main(action: str, record: Path) -> None:
-    exists = record.exists()
-    recorded = {path: Source(*row) for path, row in json.loads(record.read_text()).items()} if exists else {}
+    recorded = read(record)
     sources = scan(record.parent.resolve())
     if action == "after":
         sources = {path: source for path, source in sources.items() if recorded.get(path) == source}
     else:
-        set_times(sources, recorded, record.stat().st_mtime_ns if exists else time.time_ns(), action == "adopt")
+        set_times(sources, recorded, record.stat().st_mtime_ns if recorded else time.time_ns(), action == "adopt")
     unfinished = record.with_suffix(f".{os.getpid()}")
     unfinished.write_text(json.dumps(sources))
     unfinished.replace(record)

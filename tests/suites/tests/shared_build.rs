@@ -73,3 +73,18 @@ fn restored_file_with_an_old_time_is_compiled() {
     checkouts.shell("mv backup a/src/main.rs");
     assert!(checkouts.run("a").contains("one 0"));
 }
+
+#[test]
+fn build_that_was_not_recorded_hides_no_edit_of_another_checkout() {
+    let checkouts = Checkouts::new();
+    checkouts.shell("cp -r a b; sed -i s/one/two/ b/src/main.rs; touch a/src/main.rs");
+    checkouts.shell("cd a; source tests/setup/build; use_build; cargo_with_features build");
+    assert!(checkouts.run("b").contains("two 0"));
+}
+
+#[test]
+fn damaged_record_compiles_everything() {
+    let checkouts = Checkouts::new();
+    checkouts.shell("sed -i s/one/two/ a/src/main.rs; touch -d 2020-01-01 a/src/main.rs; : >'the build/sources.json'");
+    assert!(checkouts.run("a").contains("two 0"));
+}

@@ -78,7 +78,11 @@ fn run_all(mut waiting: Vec<Job>, events: Sender<ReportEvent>) {
 
 fn run(job: Job, events: &Sender<ReportEvent>) {
     let is_alone = matches!(job.selection, Selection::One(_));
+    let _ = events.send(ReportEvent::Start { suite: job.name() });
     let mut ended = process::run(&job, |line| {
+        if let Some(test) = output::slow_test(line) {
+            let _ = events.send(ReportEvent::Slow { suite: job.name(), test: test.to_owned() });
+        }
         if let Some(test) = output::test_duration(line) {
             let _ = events.send(ReportEvent::Test { suite: job.program.name.clone(), test, is_alone });
         }

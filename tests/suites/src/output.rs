@@ -29,6 +29,11 @@ pub fn test_duration(line: &str) -> Option<TestDuration> {
     Some(TestDuration { name: name.to_owned(), took })
 }
 
+/// Parses the name in libtest's notice about a test that has not ended.
+pub fn slow_test(line: &str) -> Option<&str> {
+    Some(line.strip_prefix("test ")?.split_once(" has been running for over ")?.0)
+}
+
 /// Parses the number of passed tests.
 pub fn passed(line: &str) -> Option<usize> {
     let counts = line.strip_prefix("test result: ")?.split_once(". ")?.1;
@@ -79,6 +84,7 @@ mod tests {
         let line = "test result: ok. 12 passed; 0 failed; 3 ignored; 0 measured; 0 filtered out; finished in 0.10s";
         assert_eq!(passed(line), Some(12));
         assert_eq!(passed("test result"), None);
+        assert_eq!(slow_test("test a::b has been running for over 60 seconds"), Some("a::b"));
         assert!(is_ignored("test nodes::run_pods ... ignored, Go is not installed") && !is_ignored("test a ... ok"));
     }
 }

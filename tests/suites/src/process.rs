@@ -31,15 +31,16 @@ pub struct ProgramResult {
 /// Runs a job, and calls `on_line` for each line of its output.
 pub fn run(job: &Job, on_line: impl FnMut(&str)) -> ProgramResult {
     let began = Instant::now();
-    let mut ended = match start(job) {
-        Ok((child, lines)) => follow(child, lines, on_line),
+    let is_libtest = matches!(job.selection, Selection::All) && job.program.is_libtest();
+    let mut ended = match start(job, is_libtest) {
+        Ok((child, lines)) => follow(child, lines, is_libtest, on_line),
         Err(cause) => ProgramResult::badly(format!("{} can't be started: {cause}\n", job.program.path.display())),
     };
     ended.took = began.elapsed();
     ended
 }
 
-fn start(job: &Job) -> io::Result<(Child, PipeReader)> {
+fn start(job: &Job, is_libtest: bool) -> io::Result<(Child, PipeReader)> {
     let (reader, writer) = io::pipe()?;
     let wrapper: &[&str] = match job.class.load {
         Load::CpuBound => &["nice", "-n", "19"],
@@ -53,7 +54,7 @@ fn start(job: &Job) -> io::Result<(Child, PipeReader)> {
         Selection::Shared => command.arg(format!("[{SHARED}]")),
         // Test durations are an unstable feature of libtest, which this variable allows in a
         // stable release.
-        Selection::All if job.program.is_libtest() => {
+        Selection::All if is_libtest => {
             command.args(["-Z", "unstable-options", "--report-time"]).env("RUSTC_BOOTSTRAP", "1")
         }
         Selection::All => &mut command,
@@ -64,7 +65,7 @@ fn start(job: &Job) -> io::Result<(Child, PipeReader)> {
 
 /// Reads the output of a program until it has ended. Processes that a test left behind may keep the
 /// pipe open for longer, and may even keep writing to it.
-fn follow(mut child: Child, pipe: PipeReader, mut on_line: impl FnMut(&str)) -> ProgramResult {
+fn follow(mut child: Child, pipe: PipeReader, is_libtest: bool, mut on_line: impl FnMut(&str)) -> ProgramResult {
     let mut ended = ProgramResult::badly(String::new());
     let (sender, lines) = channel();
     std::thread::spawn(move || {
@@ -94,7 +95,14 @@ fn follow(mut child: Child, pipe: PipeReader, mut on_line: impl FnMut(&str)) -> 
     }
     ended.cpu_time = cpu::time_of(child.id()).filter(|_| status.is_none()).unwrap_or(ended.cpu_time);
     match status.unwrap_or_else(|| child.wait()) {
-        Ok(status) => ended.good = status.success(),
+        Ok(status) => {
+            // A test that calls `exit(0)` would otherwise hide the failures of all others.
+            let has_result = ended.output.lines().any(|line| output::passed(line).is_some());
+            ended.good = status.success() && (has_result || !is_libtest);
+            if !ended.good && !has_result {
+                ended.add(&format!("\n---- the program ended without a result ({status})"));
+            }
+        }
         Err(cause) => ended.add(&format!("it was not seen to end: {cause}")),
     }
     ended
@@ -112,5 +120,28 @@ impl ProgramResult {
 
     fn badly(output: String) -> Self {
         Self { good: false, passed: 0, ignored: vec![], output, took: Duration::ZERO, cpu_time: Duration::ZERO }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    #[test]
+    fn program_without_a_result_fails_with_its_status() -> io::Result<()> {
+        for (script, summary) in [
+            ("echo 'test result: ok. 1 passed; 0 failed'", None),
+            ("echo 'test a ... FAILED'", Some("exit status: 0")),
+            ("kill -KILL $$", Some("SIGKILL")),
+        ] {
+            let (reader, writer) = io::pipe()?;
+            let child = Command::new("sh").args(["-c", script]).stdout(writer).spawn()?;
+            let ended = follow(child, reader, true, |_| {});
+            assert_eq!(ended.good, summary.is_none(), "{script}");
+            assert!(output::failures(&ended.output).contains(summary.unwrap_or_default()), "{}", ended.output);
+        }
+        Ok(())
     }
 }

@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::time::Instant;
 
 use agent::runtime::Runtime;
-use libtest_mimic::{Arguments, Trial};
+use libtest_mimic::{Arguments, Completion, Trial};
 use protocol::workload::Framework;
 
 use super::Rig;
@@ -36,16 +36,16 @@ pub fn run(framework: Framework, tests: Vec<Listed>) {
     let checks = block_on(async { Rig::new(dir.path()).runtime.frameworks().await });
     let missing = checks.into_iter().find(|check| check.framework == framework).unwrap().missing;
     let trials = tests.into_iter().map(|(name, test)| {
-        let trial = Trial::test(name, move || {
+        let missing = missing.clone();
+        Trial::ignorable_test(name, move || {
+            if let Some(reason) = missing {
+                return Ok(Completion::ignored_with(reason));
+            }
             let began = Instant::now();
             block_on(test());
             eprintln!("    {name}: {:.1} s", began.elapsed().as_secs_f64());
-            Ok(())
-        });
-        match &missing {
-            Some(reason) => trial.with_kind(reason.clone()).with_ignored_flag(true),
-            None => trial,
-        }
+            Ok(Completion::Completed)
+        })
     });
     libtest_mimic::run(&arguments, trials.collect()).exit();
 }

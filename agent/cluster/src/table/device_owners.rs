@@ -272,6 +272,12 @@ pub(super) fn is_named(device: &Device, uuid: &str) -> bool {
     device.names.as_ref().is_some_and(|names| *names.uuid == *uuid)
 }
 
+/// Returns true if a name would find its device. A UUID or an index that finds none is that of an unread device.
+pub(super) fn has_known_scheme(devices: &[Device], id: &str) -> bool {
+    let is_index = id.split("::").all(|number| number.parse::<u32>().is_ok());
+    id.starts_with("GPU-") || id.starts_with("MIG-") || is_index || find_device(devices, id).is_some()
+}
+
 /// Finds a device by the name that its plugin uses: its UUID, the UUID of one of its MIG devices,
 /// its index, or in GKE its device file. The parts of a device have a suffix.
 pub(super) fn find_device(devices: &[Device], id: &str) -> Option<usize> {

@@ -14,7 +14,7 @@ use protocol::node::PodDevices;
 use protocol::resources::Resources;
 use protocol::sku::Sku;
 
-use super::device_owners::{DeviceNames, KnownOwners, find_device};
+use super::device_owners::{DeviceNames, KnownOwners, has_known_scheme};
 use super::{Device, Row, Table};
 use crate::allocations::Allocations;
 use crate::interface::{ClusterNode, NodePods, PodGpus, PodName};
@@ -68,15 +68,15 @@ impl KubernetesNode {
     }
 
     /// Returns what is known about the owners of devices. `by_kubelet` is the kubelet's report, if
-    /// there is one. A report with an unknown name is ignored: that pod's busy device would look like a ghost, and its
-    /// faults like nobody's.
+    /// there is one. A report in an unknown naming scheme is ignored: a pod's busy device would look like a ghost,
+    /// and its faults like nobody's.
     pub fn known_owners<'a>(
         &'a self,
         devices: &[Device],
         by_kubelet: Option<&'a [PodDevices]>,
         allocations: &Allocations,
     ) -> KnownOwners<'a> {
-        let is_understood = |pod: &PodDevices| pod.devices.iter().all(|id| find_device(devices, id).is_some());
+        let is_understood = |pod: &PodDevices| pod.devices.iter().all(|id| has_known_scheme(devices, id));
         match by_kubelet.filter(|pods| pods.iter().all(is_understood)) {
             // The kubelet doesn't report claims.
             _ if self.offer.claims.is_some() => KnownOwners::ByClaims(&self.pods.claimed),

@@ -271,6 +271,16 @@ impl Model {
             found.map(|(i, _)| i as u16).collect()
         };
         let sick = place(&|_, (_, sick)| sick);
+        // An attempt that has pods gives up idle devices for busy ones that nothing else explains.
+        let mut busy = Vec::from_iter(place(&|i, (used, sick)| used && !sick && !held.contains(&(i as u16))));
+        busy.truncate(busy.len().saturating_sub(foreign_gpus as usize));
+        let members = own_gpus.keys().flat_map(|attempt| &self.holds[attempt].members).filter(|m| m.node == *name);
+        let idle =
+            members.flat_map(|m| &m.devices).filter(|at| devices.get(usize::from(**at)) == Some(&(false, false)));
+        for (idle, busy) in idle.zip(busy) {
+            held.remove(idle);
+            held.insert(busy);
+        }
         let spare = [true, false]
             .map(|wanted| place(&|i, (used, sick)| used == wanted && !sick && !held.contains(&(i as u16))));
         held.extend(spare.into_iter().flatten().take(unplanned));

@@ -247,7 +247,7 @@ impl RunLog {
         let mut new = vec![];
         if let Some(mut head) = response.head.take() {
             head.append(&mut chunk);
-            if !is_end && head.len() < HEAD_BYTES {
+            if !is_end && head.len() < HEAD_BYTES && !head.contains(&b'\n') {
                 response.head = Some(head);
                 return Ok(new);
             }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BinaryHeap};
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
+use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -44,6 +44,34 @@ struct Member {
 impl Member {
     fn size(&self) -> u64 {
         self.segments.iter().map(|(_, size)| size).sum()
+    }
+}
+
+/// The last bytes of a segment, with their marks.
+struct End {
+    offset: u64,
+    log: Vec<u8>,
+    marks: Vec<u8>,
+}
+
+impl End {
+    /// Reads about `size` bytes, and at most as many of marks. Returns `None` if that would be all of the segment.
+    fn of(segment: &Segment, size: u64) -> io::Result<Option<Self>> {
+        let open = |path| OpenOptions::new().read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(path);
+        let read_from = |path, start| {
+            let mut file = open(path)?;
+            let mut bytes = vec![];
+            file.seek(SeekFrom::Start(start))?;
+            file.read_to_end(&mut bytes).map(|_| bytes)
+        };
+        let end = segment.offset + segment.length();
+        let marks = Marks::of(open(&segment.marks)?)?;
+        let count = marks.search(|mark| mark.end <= end)?;
+        let skipped = marks.search(|mark| mark.end + size <= end)?.max(count.saturating_sub(size / marks::LENGTH));
+        let is_inside = |mark: &Mark| segment.offset < mark.end && mark.end < end;
+        let Some(Mark { end: offset, .. }) = marks.before(skipped)?.filter(is_inside) else { return Ok(None) };
+        let log = read_from(&segment.log, offset - segment.offset)?;
+        Ok(Some(Self { offset, log, marks: read_from(&segment.marks, skipped * marks::LENGTH)? }))
     }
 }
 
@@ -169,11 +197,35 @@ impl LogWriter {
             self.begin_segment(name, member);
         }
         let [(offset, size), _, ..] = member.segments[..] else { return };
-        if offset == 0 && size > 4 * first_size && self.cut_first(name, member, first_size).is_ok() {
+        let may_cut = offset == 0 && size > 4 * first_size;
+        let middle = usize::from(offset == 0 && member.segments.len() > 2);
+        let victim = if may_cut { 0 } else { middle };
+        // A segment that was written under a higher limit may hold all of the end.
+        let (victim_offset, victim_size) = member.segments[victim];
+        let holds_end =
+            victim_size > 4 * first_size && member.segments[victim + 1..].iter().all(|(_, size)| *size == 0);
+        let end = holds_end.then(|| End::of(&Segment::of(&self.folder, name, victim_offset), first_size / 2));
+        if !(may_cut && self.cut_first(name, member, first_size).is_ok()) {
+            self.delete(name, member.segments.remove(middle).0);
+        }
+        if let Some(Ok(Some(end))) = end {
+            self.restore(name, member, &end);
+        }
+    }
+
+    /// Makes a segment of the end of one that was cut or deleted.
+    fn restore(&self, name: &str, member: &mut Member, end: &End) {
+        let index = member.segments.partition_point(|(offset, _)| *offset < end.offset);
+        let before = member.segments[..index].last().map(|(offset, _)| Segment::of(&self.folder, name, *offset));
+        if before.is_some_and(|before| before.offset + before.length() > end.offset) {
             return;
         }
-        let index = usize::from(offset == 0 && member.segments.len() > 2);
-        self.delete(name, member.segments.remove(index).0);
+        let segment = Segment::of(&self.folder, name, end.offset);
+        let write = |path: &Path, bytes: &[u8]| open(path, true)?.write_all(bytes);
+        match write(&segment.marks, &end.marks).and_then(|()| write(&segment.log, &end.log)) {
+            Ok(()) => member.segments.insert(index, (end.offset, size_of(&segment))),
+            Err(_) => self.delete(name, end.offset),
+        }
     }
 
     /// Keeps only the beginning of a first segment that was written under a higher limit.

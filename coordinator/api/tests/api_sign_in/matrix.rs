@@ -103,6 +103,8 @@ fn expected(route: &Route) -> (&'static str, Object) {
             ("", Object::Public)
         }
         ("GET", "/auth/issuers" | "/auth/login" | "/auth/callback" | "/style.css") => ("", Object::Public),
+        // The mutual TLS inside the WebSocket proves who an agent is.
+        ("GET", "/agents/quic") => ("", Object::Public),
         ("GET", "/auth/whoami" | "/auth/can-i" | "/auth/tokens" | "/live.js") | ("POST", "/auth/logout") => {
             ("", Object::Own)
         }

@@ -274,12 +274,20 @@ impl Model {
         // An attempt that has pods gives up idle devices for busy ones that nothing else explains.
         let mut busy = Vec::from_iter(place(&|i, (used, sick)| used && !sick && !held.contains(&(i as u16))));
         busy.truncate(busy.len().saturating_sub(foreign_gpus as usize));
-        let members = own_gpus.keys().flat_map(|attempt| &self.holds[attempt].members).filter(|m| m.node == *name);
-        let idle =
-            members.flat_map(|m| &m.devices).filter(|at| devices.get(usize::from(**at)) == Some(&(false, false)));
-        for (idle, busy) in idle.zip(busy) {
-            held.remove(idle);
-            held.insert(busy);
+        let mut busy = busy.into_iter();
+        held.clear();
+        for (attempt, assignment) in &self.holds {
+            let has_pods = own_gpus.contains_key(attempt);
+            for &planned in assignment.members.iter().filter(|m| m.node == *name).flat_map(|m| &m.devices) {
+                let is_idle = devices.get(usize::from(planned)) == Some(&(false, false));
+                let device = (has_pods && is_idle).then(|| busy.next()).flatten().unwrap_or(planned);
+                // A device that was given up may have been planned again. One of its attempts then takes another.
+                if !held.insert(device) && usize::from(device) < devices.len() {
+                    let others = [false, true].map(|wanted| place(&|_, (used, sick)| used == wanted && !sick));
+                    let other = others.into_iter().flatten().find(|other| !held.contains(other));
+                    held.extend(other);
+                }
+            }
         }
         let spare = [true, false]
             .map(|wanted| place(&|i, (used, sick)| used == wanted && !sick && !held.contains(&(i as u16))));

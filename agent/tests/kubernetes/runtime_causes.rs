@@ -140,7 +140,7 @@ async fn a_node_is_deleted(client: &Client) -> anyhow::Result<()> {
 
 /// Coordinators quarantine the node of a `StartFailure`, and keep only this workload off that of a refusal.
 async fn a_kubelet_rejects_a_member(client: &Client) -> anyhow::Result<()> {
-    for (number, reason) in [(141, "UnexpectedAdmissionError"), (142, "OutOfcpu")] {
+    for (number, reason) in [(161, "UnexpectedAdmissionError"), (162, "OutOfcpu")] {
         let mut gang = Gang::new(client, number).await?;
         gang.run().await?;
         let status = json!({"phase": "Failed", "reason": reason, "message": "no", "containerStatuses": null});

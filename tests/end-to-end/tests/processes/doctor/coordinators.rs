@@ -8,25 +8,27 @@ use crate::TestResult;
 use crate::environment::{SmallDisk, TestEnvironment};
 use crate::federation::Federation;
 
-const DISK_KIB: u32 = 64 * 1024;
+/// A replica stores no code or logs below 1 GiB of free space. [`fill`] leaves less of the small disk, and more of the large.
+const SMALL_DISK_MIB: u32 = 1_280;
+pub(super) const LARGE_DISK_MIB: u32 = 6_144;
 
 /// Gives a replica a disk of its own, so that findings don't depend on how full the machine's is.
-pub(super) fn own_disk(federation: &Federation<'_>, id: usize) -> anyhow::Result<Option<SmallDisk>> {
-    SmallDisk::mount(federation.data_dir(id), DISK_KIB)
+pub(super) fn own_disk(federation: &Federation<'_>, id: usize, mib: u32) -> anyhow::Result<Option<SmallDisk>> {
+    SmallDisk::mount(federation.data_dir(id), mib * 1024)
 }
 
-/// Fills a disk to 82%. It stays below 90% even if the replica has yet to create its write-ahead log of 4 MiB. The space is
-/// freed when the file is dropped.
-pub(super) fn fill(disk: &SmallDisk) -> anyhow::Result<std::fs::File> {
+/// Fills a disk of this size to 82%. The space is freed when the file is dropped.
+pub(super) fn fill(disk: &SmallDisk, mib: u32) -> anyhow::Result<std::fs::File> {
     let file = tempfile::tempfile_in(disk.place())?;
-    let left = u64::from(DISK_KIB) * 1024 / 100 * 18;
+    let left = (u64::from(mib) << 20) / 100 * 18;
     rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, disk.free_bytes()? - left)?;
     Ok(file)
 }
 
 pub fn faults(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     let federation = Federation::prepare(test_env, 3)?;
-    let disks = (1..=3).map(|id| own_disk(&federation, id)).collect::<anyhow::Result<Option<Vec<_>>>>()?;
+    let disks =
+        (1..=3).map(|id| own_disk(&federation, id, SMALL_DISK_MIB)).collect::<anyhow::Result<Option<Vec<_>>>>()?;
     let Some((disks, an_hour_ahead)) = disks.zip(shifted_clock("+1h")) else {
         return Ok(TestResult::Unsupported("this needs libfaketime, and the right to mount".into()));
     };
@@ -40,9 +42,9 @@ pub fn faults(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     ensure!(findings.iter().filter(|finding| finding["check"] == "clocks").count() == 1, "{findings:#?}");
     doctor.variables.clear();
 
-    let filler = fill(&disks[1])?;
+    let filler = fill(&disks[1], SMALL_DISK_MIB)?;
     federation.kill_coordinator(3);
-    doctor.names(&[("quorum", "coordinator 3: the replica is down"), ("storage", "the disk of replica 2 is 8")])?;
+    doctor.names(&[("quorum", "coordinator 3: the replica is down"), ("storage", "the disk of replica 2 has 2")])?;
     drop(filler);
 
     federation.coordinator_variables = an_hour_ahead;

@@ -8,7 +8,7 @@ use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 use testbed::{Component, ControlPlane, FakeNodes, NodeShape, Settings, Tool};
 
-use super::coordinators::{fill, own_disk};
+use super::coordinators::{LARGE_DISK_MIB, fill, own_disk};
 use super::{Doctor, shifted_clock};
 use crate::TestResult;
 use crate::deploy::{Kubectl, NAMESPACE};
@@ -20,7 +20,7 @@ use crate::relay::Relay;
 
 pub fn faults(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     let mut federation = Federation::prepare(test_env, 1)?;
-    let Some((disk, an_hour_ahead)) = own_disk(&federation, 1)?.zip(shifted_clock("+1h")) else {
+    let Some((disk, an_hour_ahead)) = own_disk(&federation, 1, LARGE_DISK_MIB)?.zip(shifted_clock("+1h")) else {
         return Ok(TestResult::Unsupported("this needs libfaketime, and the right to mount".into()));
     };
     let mut settings = Settings::with_fake_nodes(test_env.path("plane"));
@@ -74,7 +74,7 @@ pub fn faults(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
         ensure!(entry.resource.ends_with("accessreviews") || entry.resource.ends_with("portforward"), "{entry:?}");
     }
 
-    let _filler = fill(&disk)?;
+    let filler = fill(&disk, LARGE_DISK_MIB)?;
     federation.kill_coordinator(1);
     federation.coordinator_variables = an_hour_ahead;
     federation.start_coordinator(1)?;
@@ -97,6 +97,7 @@ pub fn faults(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
         ("pods", "exits with code 2"),
         ("storage", "the disk of replica 1 is 8"),
     ])?;
+    drop(filler);
 
     let site = json!({"context": "gone", "namespace": NAMESPACE, "uid": "1"});
     test_env.write("federation.json", &json!({"clusters": {"west": site}}).to_string())?;

@@ -24,7 +24,7 @@ same() { [ "$1" = "$2" ] || { echo "expected \"$2\", got \"$1\"" >&2; return 1; 
 has() { [[ $1 == *"$2"* ]] || { echo "\"$2\" is missing in \"$1\"" >&2; return 1; }; }
 # fails CODE WORDS COMMAND...
 fails() { local said code=0; said=$("${@:3}" 2>&1) || code=$?; has "$said" "$2" && same "$code" "$1"; }
-eventually() { local end=$((SECONDS + 90)); until "$@"; do [ $SECONDS -lt $end ] || return 1; sleep 0.2; done; }
+eventually() { local end=$((SECONDS + 90)); until "$@"; do [ $SECONDS -lt $end ] || { echo "never true: $*" >&2; return 1; }; sleep 0.2; done; }
 prints() { [[ $("${@:2}" 2>&1) == *"$1"* ]]; }
 # as_user NAME ARGUMENTS... uses the token in NAME.token
 as_user() { TIDEWATER_TOKEN=$(cat "$1.token") tidewater "${@:2}"; }

@@ -137,7 +137,8 @@ pub fn without_udp(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
         balancer.register();
     }
     for server in &secure {
-        laptop.run(&format!("eventually prints udp tidewater --server {server} clusters -o wide"))?;
+        // The first server answers. The kubeconfig applies only if its own is among them.
+        laptop.run(&format!("eventually prints udp tidewater --server {server},{} clusters -o wide", secure[0]))?;
     }
     laptop.run(USE_JOB).context("on UDP with losses")?;
     laptop.run(

@@ -306,12 +306,17 @@ pub fn full_disk(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
         "#,
     )?;
     federation.api.submit(&ledger.workload("after", 1, 1))?;
-    laptop.run("eventually prints cordoned tidewater why after; has \"$(tidewater why after)\" 'agent is full'")?;
+    laptop.run(
+        r#"eventually prints "north's agent is full" tidewater why after; has "$(tidewater why after)" '0 fit'"#,
+    )?;
     filling.kill();
     std::fs::remove_file(filler)?;
     let after = federation.api.until("after", &["Succeeded"], TIMEOUT)?;
     ensure!(attempts(&after).len() == 1, "it was placed on a full disk: {}", after["status"]);
-    ledger.check(&federation.api.workloads()?)?;
+    ledger.check(&[("after".to_owned(), after)].into())?;
+    let before = federation.api.workload("before")?;
+    ensure!(attempts(&before).len() == 1, "it ran again: {}", before["status"]);
+    laptop.run(r#"same "$(cat runs)" ran"#)?;
     test_env.until_only(&federation.pids(), Duration::from_secs(30))?;
     federation.stop()?;
     Ok(TestResult::Passed)

@@ -1,6 +1,6 @@
 //! The cluster's API server: the client, and what the agent learns of nodes and pods.
 //!
-//! - [`client`] and [`tls`] connect, and [`follow`] lists and watches the objects of one kind.
+//! - [`client`], [`tls`] and [`verifier`] connect, and [`follow`] lists and watches the objects of one kind.
 //! - [`summary`] has the part of each object that is kept, [`dra`] the devices that are allocated
 //!   by claims, and [`store`] adds up by node. [`feed`] passes changes on to the cluster role, as
 //!   [`KubernetesInput`](agent_cluster::KubernetesInput).
@@ -32,6 +32,7 @@ pub mod review;
 mod store;
 mod summary;
 mod tls;
+pub mod verifier;
 
 #[cfg(test)]
 mod tests;

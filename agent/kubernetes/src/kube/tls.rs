@@ -10,13 +10,15 @@ use k8s_openapi::ByteString;
 use kube::Config;
 use kube::config::AuthInfo;
 use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use secrecy::ExposeSecret;
 use serde_json::json;
+
+use super::verifier::{Trust, verifier_by};
 
 /// Returns the TLS settings for a cluster. An error says what is wrong with its kubeconfig.
 pub(super) fn tls_config(config: &Config) -> Result<ClientConfig, String> {
@@ -32,11 +34,11 @@ pub(super) fn tls_config(config: &Config) -> Result<ClientConfig, String> {
             server = %config.cluster_url,
             "insecure-skip-tls-verify is set: whoever can intercept the connection gets the agent's credentials. Give the cluster's certificate-authority instead"
         );
-        tls.dangerous().with_custom_certificate_verifier(Arc::new(AnyCertificate(provider)))
+        tls.dangerous().with_custom_certificate_verifier(verifier_by(AnyCertificate, &provider))
     } else if let Some(file) = &config.root_cert_file {
-        let authority = RotatingAuthority::read(file.clone(), provider);
+        let authority = RotatingAuthority::read(file.clone(), provider.clone());
         let authority = authority.map_err(|e| format!("its certificate-authority {}: {e}", file.display()))?;
-        tls.dangerous().with_custom_certificate_verifier(Arc::new(authority))
+        tls.dangerous().with_custom_certificate_verifier(verifier_by(authority, &provider))
     } else {
         let certificates = config.root_cert.as_ref().ok_or("it has no certificate-authority")?;
         let certificates = certificates.iter().map(|certificate| CertificateDer::from(certificate.clone()));
@@ -113,88 +115,20 @@ impl RotatingAuthority {
     }
 }
 
-impl ServerCertVerifier for RotatingAuthority {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        server_name: &ServerName<'_>,
-        ocsp_response: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
+impl Trust for RotatingAuthority {
+    fn verifier_of(&self, _: &ServerName<'_>) -> Result<Option<Arc<dyn ServerCertVerifier>>, rustls::Error> {
         self.reload();
-        self.current().verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.current().verify_tls12_signature(message, certificate, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.current().verify_tls13_signature(message, certificate, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.current().supported_verify_schemes()
+        Ok(Some(self.current()))
     }
 }
 
 /// Accepts every certificate whose key the server has, for `insecure-skip-tls-verify`.
 #[derive(Debug)]
-struct AnyCertificate(Arc<CryptoProvider>);
+struct AnyCertificate;
 
-impl ServerCertVerifier for AnyCertificate {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        rustls::crypto::verify_tls12_signature(
-            message,
-            certificate,
-            signature,
-            &self.0.signature_verification_algorithms,
-        )
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        rustls::crypto::verify_tls13_signature(
-            message,
-            certificate,
-            signature,
-            &self.0.signature_verification_algorithms,
-        )
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
+impl Trust for AnyCertificate {
+    fn verifier_of(&self, _: &ServerName<'_>) -> Result<Option<Arc<dyn ServerCertVerifier>>, rustls::Error> {
+        Ok(None)
     }
 }
 

@@ -6,16 +6,17 @@ use std::sync::Arc;
 use protocol::ids::ReplicaId;
 use protocol::quic::websocket::{MAX_MESSAGE, PATH};
 use reqwest::{StatusCode, Upgraded, Url};
+use rustls::RootCertStore;
 use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
-use rustls::{DigitallySignedStruct, RootCertStore, SignatureScheme};
-use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::client::danger::ServerCertVerifier;
+use rustls::crypto::CryptoProvider;
+use rustls_pki_types::ServerName;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::handshake::client::generate_key;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
 use super::WebSocketError;
+use crate::kube::verifier::{Trust, verifier_by};
 
 /// The size of the buffer for received messages.
 const READ_BUFFER: usize = 32 * 1024;
@@ -59,7 +60,7 @@ impl Https {
     pub fn new(url: CoordinatorUrl) -> Result<Self, WebSocketError> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let host = url.0.host_str().unwrap_or_default().trim_matches(['[', ']']).to_owned();
-        let verifier = Arc::new(OnlyProxies { host, provider: provider.clone() });
+        let verifier = verifier_by(OnlyProxies::new(host, provider.clone()), &provider);
         let versions = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let tls =
             versions.map_err(failed)?.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
@@ -105,47 +106,24 @@ fn failed(error: impl std::error::Error) -> WebSocketError {
 #[derive(Debug)]
 struct OnlyProxies {
     host: String,
-    provider: Arc<CryptoProvider>,
+    /// `None` if the system trusts no CA.
+    system: Option<Arc<WebPkiServerVerifier>>,
 }
 
-impl ServerCertVerifier for OnlyProxies {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        if name.to_str() == self.host {
-            return Ok(ServerCertVerified::assertion());
-        }
+impl OnlyProxies {
+    fn new(host: String, provider: Arc<CryptoProvider>) -> Self {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), self.provider.clone()).build();
-        let no_roots = |_| rustls::Error::General("no CA is trusted for the proxy: set SSL_CERT_FILE".into());
-        verifier.map_err(no_roots)?.verify_server_cert(certificate, intermediates, name, ocsp, now)
+        Self { host, system: WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build().ok() }
     }
+}
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signature, &self.provider.signature_verification_algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signature, &self.provider.signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
+impl Trust for OnlyProxies {
+    fn verifier_of(&self, server: &ServerName<'_>) -> Result<Option<Arc<dyn ServerCertVerifier>>, rustls::Error> {
+        match &self.system {
+            _ if server.to_str() == self.host => Ok(None),
+            Some(system) => Ok(Some(system.clone())),
+            None => Err(rustls::Error::General("no CA is trusted for the proxy: set SSL_CERT_FILE".into())),
+        }
     }
 }

@@ -9,7 +9,7 @@ use agent::runtime::Runtime;
 use anyhow::{Context, bail, ensure};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::api::resource::v1::{DeviceClass, ResourceClaim, ResourceClaimTemplate, ResourceSlice};
-use kube::api::{DeleteParams, ListParams, PostParams};
+use kube::api::{ApiResource, DeleteParams, DynamicObject, GroupVersionKind, ListParams, PostParams};
 use kube::core::NamespaceResourceScope;
 use kube::{Api, Client, Resource};
 use protocol::capacity::{Columns, DeviceState};
@@ -19,16 +19,16 @@ use protocol::sku::Sku;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use testbed::{Binaries, FakeNodes, fake};
+use testbed::{Binaries, FakeNodes, Settings, fake};
 
 use super::rig::Rig;
-use super::runtime_world::{PATIENCE, Running, made, nothing_left, order, plane, settings, until};
+use super::runtime_world::{PATIENCE, Running, made, nothing_left, order, plane_with, settings, until};
 
 const CLASS: &str = "gpu.nvidia.com";
 
 pub async fn of_devices(binaries: Arc<Binaries>) -> anyhow::Result<()> {
     let dir = tempfile::tempdir()?;
-    let plane = plane(&binaries, dir.path(), 1).await?;
+    let plane = plane_with(&binaries, Settings::with_fake_nodes(dir.path()).with_device_taints(), 1).await?;
     let client = plane.client();
     // Before any devices are allocated by claims.
     let mut rig = Rig::start(&plane.kubeconfig()).await?;
@@ -42,8 +42,7 @@ pub async fn of_devices(binaries: Arc<Binaries>) -> anyhow::Result<()> {
     let expression = "device.driver == 'gpu.nvidia.com' && device.attributes['gpu.nvidia.com'].type == 'gpu'";
     let class = json!({"metadata": {"name": CLASS}, "spec": {"selectors": [{"cel": {"expression": expression}}]}});
     Api::<DeviceClass>::all(client.clone()).create(&PostParams::default(), &serde_json::from_value(class)?).await?;
-    // The first node has four H100 and an L4, the second two H100. One device has a taint. API
-    // servers without DRADeviceTaints drop it, which is the default in 1.34.
+    // The first node has four H100 and an L4, the second two H100. One device has a taint.
     let taint = json!([{"key": "gpu.nvidia.com/unhealthy", "effect": "NoSchedule"}]);
     let mut tainted = device(2, "NVIDIA H100 80GB HBM3");
     tainted["taints"] = taint;
@@ -51,6 +50,18 @@ pub async fn of_devices(binaries: Arc<Binaries>) -> anyhow::Result<()> {
     slices(&client, "dra-0", &[tainted, device(3, "NVIDIA L4"), device(4, "NVIDIA H100 80GB HBM3")], 2, 2).await?;
     slices(&client, "dra-1", &[device(0, "NVIDIA L4"), device(1, "NVIDIA L4")], 1, 1).await?;
     equals(&rig, "claims give devices out", &client, None).await?;
+
+    // An admin takes a device out of service, and its slice stays the same.
+    let kind = GroupVersionKind::gvk("resource.k8s.io", "v1alpha3", "DeviceTaintRule");
+    let kind = ApiResource::from_gvk(&kind);
+    let rules: Api<DynamicObject> = Api::all_with(client.clone(), &kind);
+    let selector = json!({"driver": "gpu.nvidia.com", "pool": "dra-1", "device": "gpu-0"});
+    let spec = json!({"deviceSelector": selector, "taint": {"key": "example.org/repair", "effect": "NoSchedule"}});
+    rules.create(&PostParams::default(), &DynamicObject::new("repair", &kind).data(json!({"spec": spec}))).await?;
+    until("the device is closed", async || Ok((rows(&rig.columns())["dra-1"].1 == [2, 1, 0, 0, 1]).then_some(())))
+        .await?;
+    rules.delete("repair", &DeleteParams::default()).await?;
+    equals(&rig, "the rule is gone", &client, None).await?;
 
     // A foreign claim that two pods share.
     let theirs = json!({

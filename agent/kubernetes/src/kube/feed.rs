@@ -16,7 +16,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
-use super::dra::{ClaimUpdate, SliceUpdate, follow_devices};
+use super::dra::{ClaimUpdate, SliceUpdate, TaintRule, follow_devices};
 use super::facts::{Facts, FactsStore, NodeRow, Ownership, PodRow, Update, Watches};
 use super::follow::{WatchUpdate, follow_with};
 use super::objects::{NodeObject, PodObject};
@@ -91,6 +91,7 @@ pub async fn run_with_facts(
     let (pod_updates, pods) = mpsc::channel(QUEUED_UPDATES);
     let (slice_updates, slices) = mpsc::channel(QUEUED_UPDATES);
     let (claim_updates, claims) = mpsc::channel(QUEUED_UPDATES);
+    let (rule_updates, taint_rules) = mpsc::channel(QUEUED_UPDATES);
     let (updates, other_kinds) = mpsc::channel(QUEUED_UPDATES);
     let watches = Watches { client: client.clone(), updates };
     let feed = Feed {
@@ -98,6 +99,7 @@ pub async fn run_with_facts(
         pods,
         slices,
         claims,
+        taint_rules,
         other_kinds,
         inbox,
         published,
@@ -133,7 +135,7 @@ pub async fn run_with_facts(
         biased;
         () = follow_with(client.clone(), NODES, node_updates, read_node) => {}
         () = follow_with(client.clone(), PODS, pod_updates, read_pod) => {}
-        () = Box::pin(follow_devices(client, slice_updates, claim_updates, &watches, &ownership)) => {}
+        () = Box::pin(follow_devices(client, slice_updates, claim_updates, rule_updates, &watches, &ownership)) => {}
         () = watches.follow_common() => {}
         () = feed.run() => {}
         () = stop.cancelled() => {}
@@ -193,6 +195,7 @@ struct Feed {
     pods: mpsc::Receiver<PodUpdate>,
     slices: mpsc::Receiver<SliceUpdate>,
     claims: mpsc::Receiver<ClaimUpdate>,
+    taint_rules: mpsc::Receiver<WatchUpdate<TaintRule>>,
     other_kinds: mpsc::Receiver<Update>,
     inbox: mpsc::Sender<KubernetesInput>,
     published: watch::Sender<Facts>,
@@ -247,6 +250,11 @@ impl Feed {
                     store.claims(summaries);
                     facts.apply(Update::DeviceClaims(rows.into()));
                 }),
+                Some(update) = self.taint_rules.recv() => {
+                    store.taint_rules(update.clone());
+                    facts.apply(Update::DeviceTaintRules(update.into()));
+                    Ok(())
+                }
                 Some(update) = self.other_kinds.recv() => {
                     facts.apply(update);
                     Ok(())

@@ -77,7 +77,7 @@ pub(crate) enum WatchEvent<T> {
 }
 
 /// A change of what is known of a kind's objects.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) enum WatchUpdate<Summary, Key = Box<str>> {
     /// The complete list.
     Listed(Vec<(Key, Summary)>),

@@ -8,7 +8,7 @@ use protocol::ids::{AttemptId, NodeName};
 use protocol::kubernetes::Toleration;
 
 use super::amounts::Takes;
-use super::dra::{ClaimObject, DeviceStore, SliceObject};
+use super::dra::{ClaimObject, DeviceStore, SliceObject, TaintRuleObject};
 use super::follow::{UpdateOf, WatchUpdate};
 use super::summary::PodSummary;
 
@@ -179,6 +179,11 @@ impl Store {
     pub fn claims(&mut self, update: UpdateOf<ClaimObject>) {
         self.listed.claims |= update.is_complete();
         self.devices.claims(update, &mut self.changed);
+    }
+
+    /// Applies an update of DeviceTaintRules.
+    pub fn taint_rules(&mut self, update: UpdateOf<TaintRuleObject>) {
+        self.devices.taint_rules(update, &mut self.changed);
     }
 
     /// True if [`Store::take_changes`] would return something.

@@ -181,6 +181,18 @@ impl Settings {
         }
     }
 
+    /// Lets the API server keep the taints of devices, and serve DeviceTaintRules.
+    pub fn with_device_taints(self) -> Self {
+        self.with_feature("DRADeviceTaints", "resource.k8s.io/v1alpha3")
+    }
+
+    /// Turns on one feature of the API server, with the version of the API that has its kinds.
+    pub fn with_feature(mut self, gate: &str, api_version: &str) -> Self {
+        self.api_server_flags.push(("feature-gates", format!("{gate}=true")));
+        self.api_server_flags.push(("runtime-config", format!("{api_version}=true")));
+        self
+    }
+
     /// A complete control plane.
     pub fn whole(folder: impl Into<PathBuf>) -> Self {
         let components = vec![Component::ControllerManager, Component::Scheduler];

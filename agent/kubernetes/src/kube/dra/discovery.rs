@@ -14,6 +14,7 @@ use tokio::time::sleep;
 use super::DRIVER;
 use super::objects::{CLAIMS, ClaimObject, SLICES, SliceObject};
 use super::summary::{self, ClaimSummary, SliceSummary};
+use super::taints::{TaintRule, follow_taint_rules};
 use crate::kube::facts::{DeviceClaim, DeviceSlice, Ownership, Watches};
 use crate::kube::follow::{WatchUpdate, follow_with};
 use crate::kube::http::{Failure, json, send};
@@ -46,6 +47,7 @@ pub(in crate::kube) async fn follow_devices(
     client: Client,
     slices: Sender<SliceUpdate>,
     claims: Sender<ClaimUpdate>,
+    taint_rules: Sender<WatchUpdate<TaintRule>>,
     watches: &Watches,
     ownership: &Ownership,
 ) {
@@ -59,6 +61,7 @@ pub(in crate::kube) async fn follow_devices(
                 tokio::select! {
                     () = follow_with(client.clone(), SLICES, slices.clone(), slice) => {}
                     () = follow_with(client.clone(), CLAIMS, claims.clone(), claim) => {}
+                    () = follow_taint_rules(client.clone(), taint_rules.clone()) => {}
                     () = watches.follow_dra(ownership) => {}
                 }
             }

@@ -8,7 +8,7 @@
 //! | a GPU whose slices are created on demand (`consumesCounters`) | counts as a whole; one held slice holds all of it |
 //! | those slices | don't count: they are parts of that GPU |
 //! | a device that several claims can share (`allowMultipleAllocations`) | doesn't count |
-//! | a device with a taint `NoSchedule` or `NoExecute` | counts, but is not allocated |
+//! | a device with a taint `NoSchedule` or `NoExecute`, in its slice or by a DeviceTaintRule | counts, but is not allocated |
 //! | an allocated claim, even if no pod has reserved it | holds its devices, each once |
 //! | devices allocated for administration (`adminAccess`) | not held |
 //! | devices that don't belong to a single node | ignored |
@@ -22,12 +22,14 @@ mod objects;
 mod offer;
 mod store;
 mod summary;
+mod taints;
 
 pub(super) use discovery::{ClaimUpdate, SliceUpdate, follow_devices};
 pub(crate) use discovery::{NodeSlices, any_slice, slices_of};
 pub(super) use objects::{ClaimObject, SliceObject};
 pub(crate) use offer::read_node;
 pub(super) use store::DeviceStore;
+pub(super) use taints::{TaintRule, TaintRuleObject, excluding_taint};
 
 /// NVIDIA's driver, which is also the domain of its devices' attributes.
 pub(crate) const DRIVER: &str = "gpu.nvidia.com";

@@ -1,5 +1,6 @@
 //! The known ResourceSlices and ResourceClaims: which devices each node offers, and who holds them.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use agent_cluster::{ClusterNode, NodePods, PodGpus, PodName};
@@ -8,6 +9,7 @@ use protocol::resources::Resources;
 
 use super::offer::{NodeWithSlices, PoolDevice, add_slices, devices, newest_generation};
 use super::summary::{ClaimSummary, SliceSummary};
+use super::{DRIVER, TaintRule};
 use crate::kube::follow::WatchUpdate;
 
 type Key = Box<str>;
@@ -22,6 +24,7 @@ pub(in crate::kube) struct DeviceStore {
     claims: HashMap<Key, ClaimSummary>,
     /// The claims that hold a device, by its pool and name.
     claims_on: HashMap<(Box<str>, Box<str>), BTreeSet<Key>>,
+    taint_rules: BTreeMap<Key, TaintRule>,
 }
 
 /// The owner of a device.
@@ -61,6 +64,41 @@ impl DeviceStore {
             WatchUpdate::Deleted(key) => self.remove_claim(&key, changed),
             WatchUpdate::Current | WatchUpdate::Failed(_) => {}
         }
+    }
+
+    /// Applies an update of DeviceTaintRules, and adds the affected nodes to `changed`.
+    pub fn taint_rules(&mut self, update: WatchUpdate<TaintRule>, changed: &mut BTreeSet<NodeName>) {
+        let affected: Vec<TaintRule> = match update {
+            WatchUpdate::Listed(all) => {
+                let before = std::mem::replace(&mut self.taint_rules, all.into_iter().collect());
+                before.into_values().chain(self.taint_rules.values().cloned()).collect()
+            }
+            WatchUpdate::NotServed => std::mem::take(&mut self.taint_rules).into_values().collect(),
+            WatchUpdate::Applied(key, rule) => {
+                self.taint_rules.insert(key, rule.clone()).into_iter().chain([rule]).collect()
+            }
+            WatchUpdate::Deleted(key) => self.taint_rules.remove(&key).into_iter().collect(),
+            WatchUpdate::Current | WatchUpdate::Failed(_) => return,
+        };
+        for rule in affected {
+            match rule.pool() {
+                Some(pool) => changed.extend(self.pools.get(pool).into_iter().flat_map(BTreeMap::keys).cloned()),
+                None => changed.extend(self.slices_of.keys().cloned()),
+            }
+        }
+    }
+
+    /// Returns a slice with the taints that rules add to its devices.
+    fn with_taint_rules<'a>(&self, slice: &'a SliceSummary) -> Cow<'a, SliceSummary> {
+        let mut tainted = Cow::Borrowed(slice);
+        for rule in self.taint_rules.values().filter(|rule| rule.pool().is_none_or(|pool| *pool == *slice.pool)) {
+            for (index, device) in slice.devices.iter().enumerate() {
+                if rule.selects(DRIVER, &slice.pool, &device.name) {
+                    tainted.to_mut().devices[index].taint.get_or_insert_with(|| rule.taint.clone());
+                }
+            }
+        }
+        tainted
     }
 
     fn put_slice(&mut self, key: Key, slice: SliceSummary, changed: &mut BTreeSet<NodeName>) {
@@ -136,7 +174,8 @@ impl DeviceStore {
         attempt: impl Fn(&str) -> Option<AttemptId>,
     ) -> Result<(ClusterNode, NodePods), String> {
         let Some(keys) = self.slices_of.get(&node.name) else { return Ok((node.clone(), pods(node))) };
-        let slices: Vec<&SliceSummary> = keys.iter().filter_map(|key| self.slices.get(key)).collect();
+        let tainted = Vec::from_iter(keys.iter().filter_map(|key| Some(self.with_taint_rules(self.slices.get(key)?))));
+        let slices: Vec<&SliceSummary> = tainted.iter().map(AsRef::as_ref).collect();
         let NodeWithSlices { node, counted } = add_slices(node, &slices)?;
         let mut pods = pods(&node);
         // Includes devices of incomplete pools: their holders continue.

@@ -4,8 +4,8 @@
 use protocol::ids::{AttemptId, NodeName};
 use protocol::sku::{Sku, mig_profile};
 
-use super::DRIVER;
 use super::objects::{ClaimObject, DeviceObject, SliceObject};
+use super::{DRIVER, excluding_taint};
 
 /// Devices of a node's pool. A pool may have several slices.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,11 +69,7 @@ pub(super) fn slice(object: &SliceObject) -> Option<SliceSummary> {
 
 fn device(object: &DeviceObject) -> DeviceSummary {
     let counters = object.consumes_counters.iter().flatten().map(|of| of.counter_set.as_str().into()).collect();
-    let excludes = |taint: &&crate::kube::objects::Taint| matches!(&*taint.effect, "NoSchedule" | "NoExecute");
-    let taint = object.taints.iter().flatten().find(excludes).map(|taint| {
-        let value = taint.value.as_ref().map_or_else(String::new, |value| format!("={value}"));
-        format!("{}{value}:{}", taint.key, taint.effect).into()
-    });
+    let taint = object.taints.iter().flatten().find_map(excluding_taint);
     let uuid = object.attributes.as_ref().and_then(|a| a.uuid.as_deref()).filter(|uuid| !uuid.is_empty());
     DeviceSummary {
         name: object.name.as_str().into(),

@@ -16,6 +16,7 @@ use super::pods::PodRow;
 use super::runtime_class::RuntimeClass;
 use super::storage::{CsiDriver, CsiNode, Storage, StorageCapacity, StorageClass, Volume, VolumeClaim};
 use super::table::{Input, Reads, Row, Table, TableUpdate};
+use crate::kube::dra::TaintRule;
 
 const KINDS: [ObjectKind; 6] = [
     ObjectKind::PersistentVolumeClaim,
@@ -39,6 +40,7 @@ pub(in crate::kube) enum Update {
     CsiNodes(TableUpdate<CsiNode>),
     StorageCapacities(TableUpdate<StorageCapacity>),
     DeviceSlices(TableUpdate<DeviceSlice>),
+    DeviceTaintRules(TableUpdate<TaintRule>),
     DeviceClaims(TableUpdate<DeviceClaim>),
     DeviceClasses(TableUpdate<DeviceClass>),
     ClaimTemplates(TableUpdate<ClaimTemplate>),
@@ -107,6 +109,7 @@ impl FactsStore {
             Update::CsiDrivers(update) => (self.storage.drivers.apply(update), None),
             Update::CsiNodes(update) => (self.storage.nodes.apply(update), None),
             Update::StorageCapacities(update) => (self.storage.capacities.apply(update), None),
+            Update::DeviceTaintRules(update) => (self.devices.taint_rules.apply(update), None),
             Update::DeviceSlices(update) => (self.devices.slices.apply(update), None),
             Update::DeviceClaims(update) => {
                 let mut changed = self.devices.claims.apply(update);

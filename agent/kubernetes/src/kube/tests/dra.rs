@@ -9,7 +9,7 @@ use protocol::resources::Resources;
 use serde_json::{Value, json};
 
 use super::super::amounts::Takes;
-use super::super::dra::{ClaimObject, SliceObject};
+use super::super::dra::{ClaimObject, SliceObject, TaintRuleObject};
 use super::super::follow::{Followed, UpdateOf, WatchUpdate};
 use super::super::objects::NodeObject;
 use super::super::store::Store;
@@ -269,6 +269,36 @@ fn uncounted_and_tainted_devices_warn_once() {
     cluster.put(&claim("c", &["gpu-1", "gpu-2"], Some("p")));
     assert!(cluster.store.take_warnings().is_empty());
     assert_eq!(cluster.claimed(), [("GPU-1", None)], "what is not counted is not taken from what is");
+}
+
+#[test]
+fn taint_rules_close_the_devices_that_they_select() {
+    let cases = [
+        (json!({}), "NoSchedule", 0),
+        (json!({"driver": "gpu.nvidia.com", "pool": "n", "device": "gpu-1"}), "NoExecute", 1),
+        (json!({"device": "gpu-0"}), "NoSchedule", 1),
+        (json!({"pool": "other"}), "NoSchedule", 2),
+        (json!({"driver": "dra.net"}), "NoSchedule", 2),
+        (json!({}), "None", 2),
+        (Value::Null, "NoSchedule", 2),
+    ];
+    for (selector, effect, available) in cases {
+        let mut cluster = OneNode::new(0, &[slice(1, 1, 1, &[gpu(0, H100), gpu(1, H100)])], &[]);
+        let spec = json!({"deviceSelector": selector, "taint": {"key": "drained", "effect": effect}});
+        let mut apply = |update| {
+            cluster.store.taint_rules(update);
+            if cluster.store.has_changes() {
+                cluster.update();
+            }
+            cluster.offers().2
+        };
+        assert_eq!(
+            apply(all::<TaintRuleObject>(&[json!({"metadata": {"name": "r"}, "spec": spec})])),
+            available,
+            "{spec}"
+        );
+        assert_eq!(apply(WatchUpdate::Deleted("r".into())), 2, "{spec}");
+    }
 }
 
 #[test]

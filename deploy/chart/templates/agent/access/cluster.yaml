@@ -13,7 +13,7 @@ rules:
   # The same for devices that are allocated by claims. Kubernetes itself creates and deletes the
   # claim of a pod, from the attempt's template.
   - apiGroups: [resource.k8s.io]
-    resources: [resourceslices, resourceclaims, deviceclasses]
+    resources: [resourceslices, resourceclaims, deviceclasses, devicetaintrules]
     verbs: [list, watch]
   - apiGroups: [resource.k8s.io]
     resources: [resourceclaimtemplates]

@@ -141,7 +141,7 @@ pub fn all_and_no_more(test_env: &TestEnvironment) -> anyhow::Result<TestResult>
     let runtime = runtime()?;
     let settings = Settings { audit: Audit::Everything, ..Settings::with_fake_nodes(test_env.path("plane")) };
     let plane = runtime.block_on(async {
-        let plane = with_h100_nodes(&binaries, settings, NODES).await?;
+        let plane = with_h100_nodes(&binaries, settings.with_device_taints(), NODES).await?;
         FakeNodes { gpus: 0, ..FakeNodes::h100(CLAIMABLE, 1) }.make(&plane.client()).await?;
         plane.serve(&definitions).await?;
         anyhow::Ok(plane)

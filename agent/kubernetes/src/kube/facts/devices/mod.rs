@@ -11,9 +11,9 @@ use protocol::kubernetes::{CountedResource, DEVICE_CLASS, NODE_NAME, ObjectFacts
 
 use super::selectors::unusable;
 use super::table::{Reads, Table};
-use crate::kube::dra::{DRIVER, GPU_CLASS, SLICE_CLASS};
+use crate::kube::dra::{DRIVER, GPU_CLASS, SLICE_CLASS, TaintRule};
+use objects::{ALL_POOLS, Device, GPU_SLICES, Request, UNCOUNTABLE_SLICES};
 pub(in crate::kube) use objects::{ClaimTemplate, DeviceClaim, DeviceClass, DeviceSlice};
-use objects::{GPU_SLICES, Request, UNCOUNTABLE_SLICES};
 
 /// Kubernetes' limit on the pods that reserve one claim.
 const MAX_CONSUMERS: u32 = 256;
@@ -23,6 +23,7 @@ const ESCAPES_QUOTA: &str =
 #[derive(Default)]
 pub(super) struct Devices {
     pub slices: Table<DeviceSlice>,
+    pub taint_rules: Table<TaintRule>,
     pub claims: Table<DeviceClaim>,
     pub classes: Table<DeviceClass>,
     pub templates: Table<ClaimTemplate>,
@@ -53,8 +54,12 @@ impl Devices {
             let held: BTreeSet<&String> = in_pool.map(|(_, device)| device).collect();
             for (name, class) in self.classes.all(reads) {
                 let Some(selector) = &class.selector else { continue };
-                let selected = slices.iter().flat_map(|slice| slice.selected(selector));
-                for device in selected.filter(|device| device.is_countable && !device.is_tainted) {
+                let available = slices.iter().flat_map(|slice| {
+                    slice
+                        .selected(selector)
+                        .filter(|device| device.is_countable && !self.is_tainted(slice, device, reads))
+                });
+                for device in available {
                     let count = counts.entry(format!("{DEVICE_CLASS}{name}")).or_default();
                     count.allocatable += 1;
                     count.foreign += u64::from(held.contains(&device.name));
@@ -62,6 +67,12 @@ impl Devices {
             }
         }
         counts
+    }
+
+    fn is_tainted(&self, slice: &DeviceSlice, device: &Device, reads: &Reads) -> bool {
+        let pool = slice.pool_name();
+        let mut rules = self.taint_rules.group(pool, reads).chain(self.taint_rules.group(ALL_POOLS, reads));
+        device.is_tainted || rules.any(|rule| rule.selects(&slice.driver, pool, &device.name))
     }
 
     /// Returns the newest generation of each pool, if its driver has published all of it.

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::cel::{Attributes, Selector};
-use crate::kube::dra::{ClaimObject, DRIVER, SliceObject};
+use crate::kube::dra::{ClaimObject, DRIVER, SliceObject, TaintRule, excluding_taint};
 use crate::kube::facts::Ownership;
 use crate::kube::facts::json::{items, text};
 use crate::kube::facts::selectors::NodeSet;
@@ -12,6 +12,14 @@ use crate::kube::facts::table::{Row, qualified};
 /// The groups of slices with devices that can't be counted, and with NVIDIA's GPUs. No node has such a name.
 pub(super) const UNCOUNTABLE_SLICES: &str = "<uncountable>";
 pub(super) const GPU_SLICES: &str = "<gpus>";
+/// The group of the taint rules that name no pool.
+pub(super) const ALL_POOLS: &str = "<all>";
+
+impl Row for TaintRule {
+    fn groups(&self) -> Vec<String> {
+        vec![self.pool().unwrap_or(ALL_POOLS).to_owned()]
+    }
+}
 
 /// A ResourceSlice of any driver.
 #[derive(PartialEq)]
@@ -48,11 +56,7 @@ impl DeviceSlice {
         let devices = spec.devices.iter().flatten().map(|device| Device {
             name: device.name.clone(),
             attributes: device.attributes.iter().flat_map(|attributes| attributes.all.clone()).collect(),
-            is_tainted: device
-                .taints
-                .iter()
-                .flatten()
-                .any(|taint| matches!(&*taint.effect, "NoSchedule" | "NoExecute")),
+            is_tainted: device.taints.iter().flatten().any(|taint| excluding_taint(taint).is_some()),
             is_countable: spec.node_name.is_some() && device.allow_multiple_allocations != Some(true),
         });
         Self {
@@ -63,6 +67,11 @@ impl DeviceSlice {
             slices_in_pool: spec.pool.resource_slice_count,
             devices: devices.collect(),
         }
+    }
+
+    /// Returns the name of its pool without the driver.
+    pub(super) fn pool_name(&self) -> &str {
+        &self.pool[self.driver.len() + 1..]
     }
 
     pub(super) fn selected(&self, selector: &Selector) -> impl Iterator<Item = &Device> {

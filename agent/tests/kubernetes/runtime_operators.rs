@@ -10,7 +10,8 @@ use agent::runtime::Runtime;
 use agent::runtime::kubernetes::KubernetesSettings;
 use anyhow::{Context, ensure};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod};
-use kube::api::{ListParams, Patch, PatchParams};
+use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
+use kube::api::{ListParams, Patch, PatchParams, PostParams};
 use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
 use kube::{Api, Client, Resource};
 use protocol::control::{AttemptState, LaunchOrder};
@@ -34,6 +35,8 @@ pub async fn kinds(binaries: Arc<Binaries>) -> anyhow::Result<()> {
     ray_succeeds(&client).await?;
     spark_fails(&client).await?;
     objects_are_taken_as_they_are(&client).await?;
+    Box::pin(unwatched_namespace_needs_no_spark_operator(&client)).await?;
+    old_kuberay_is_refused(&client).await?;
     plane.stop();
     Ok(())
 }
@@ -113,6 +116,48 @@ async fn ray_succeeds(client: &Client) -> anyhow::Result<()> {
     ensure!(running.end(order.attempt).await? == AttemptState::Succeeded);
     nothing_left(client, order.attempt).await?;
     gone(client, &kind).await
+}
+
+/// KubeRay's definition loses a field that came with 1.6.
+async fn old_kuberay_is_refused(client: &Client) -> anyhow::Result<()> {
+    let definitions: Api<CustomResourceDefinition> = Api::all(client.clone());
+    let mut definition = serde_json::to_value(definitions.get("rayjobs.ray.io").await?)?;
+    let cluster = "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/rayClusterSpec/properties";
+    let fields = definition.pointer_mut(cluster).and_then(Value::as_object_mut).context(cluster)?;
+    fields.remove("authOptions").context("authOptions")?;
+    definitions.replace("rayjobs.ray.io", &PostParams::default(), &serde_json::from_value(definition)?).await?;
+    let jobs: Api<DynamicObject> = Api::namespaced_with(client.clone(), "default", &kind("RayJob"));
+    let probe = DynamicObject::new("probe", &kind("RayJob"));
+    let probe = probe.data(json!({"spec": {"rayClusterSpec": {"authOptions": {"mode": "invalid"}}}}));
+    until("the old definition is in force", async || {
+        let refusal = jobs.create(&PostParams { dry_run: true, ..PostParams::default() }, &probe).await.err();
+        Ok(refusal.is_none_or(|refusal| !refusal.to_string().contains("authOptions")).then_some(()))
+    })
+    .await?;
+
+    let order = ray(39, "ray")?;
+    let mut running = Running::new(client.clone(), settings(&[]));
+    running.runtime.recover().await?;
+    running.start(&order).await?;
+    let end = running.end(order.attempt).await?;
+    let is_refused = matches!(&end, AttemptState::Failed { message, .. } if message.contains("older than 1.6"));
+    ensure!(is_refused, "{end:?}");
+    Ok(())
+}
+
+async fn unwatched_namespace_needs_no_spark_operator(client: &Client) -> anyhow::Result<()> {
+    let order = spark(38, "spark")?;
+    let watched = vec!["default".to_owned()];
+    let settings = KubernetesSettings { spark_operator_namespaces: watched, ..settings(&[("runs-for", "600s")]) };
+    let mut running = Running::new(client.clone(), settings);
+    running.runtime.recover().await?;
+    running.start(&order).await?;
+    let pods: Api<Pod> = Api::namespaced(client.clone(), "spark");
+    let of_attempt = ListParams::default().labels(&format!("tidewater.dev/attempt={}", order.attempt));
+    until("the agent has created the driver", async || Ok(pods.list(&of_attempt).await?.items.pop())).await?;
+    running.runtime.stop(order.attempt, 1_000).await?;
+    ensure!(running.end(order.attempt).await? == AttemptState::Stopped);
+    nothing_left(client, order.attempt).await
 }
 
 /// Returns an attempt with one driver and one executor.

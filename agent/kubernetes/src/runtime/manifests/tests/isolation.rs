@@ -32,6 +32,17 @@ fn ray_admits_only_own_pods_and_kuberay() {
 }
 
 #[test]
+fn ray_admits_the_sources_of_a_proxied_kuberay() {
+    let settings = KubernetesSettings { kuberay_sources: vec!["10.0.0.0/28".into()], ..settings() };
+    let isolation = Some(Isolation { ray_token: None });
+    let context = LaunchContext { isolation, ..LaunchContext::default() };
+    let made = Manifests::of(&ray(), &settings, &context, None, PodSecurity::Usual).unwrap();
+    let dashboard = &made.objects[0].object["spec"]["ingress"][1];
+    assert_eq!(dashboard["from"][1], json!({"ipBlock": {"cidr": "10.0.0.0/28"}}));
+    assert_eq!(dashboard["ports"], json!([{"port": 8265}]));
+}
+
+#[test]
 fn ray_without_token_keeps_network_policy() {
     let made = isolated(&ray(), None);
     assert_eq!((made.objects[0].kind, made.ray_token), (Kind::NetworkPolicy, None));

@@ -5,28 +5,49 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::Context;
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use testbed::{Binaries, ControlPlane, Tool};
 
 use super::api::text;
 use super::deploy::Kubectl;
-use super::environment::{MARK, TIMEOUT, TestEnvironment, wait_for};
+use super::environment::{MARK, TIMEOUT, TestEnvironment, signal, wait_for};
 use super::program::Program;
 
 /// The name under which the library is found, and its folder in pods.
 const LIBRARY: &str = "libnvidia-ml.so.1";
 const IN_POD: &str = "/nvml";
 
+/// How a cloud's device plugin names GPUs to the kubelet.
+#[derive(Debug, Clone, Copy)]
+pub enum DeviceNames {
+    /// EKS, AKS and OpenShift run NVIDIA's plugin.
+    Uuids,
+    /// GKE's plugin names a GPU after its device file. It needs real ones, so NVIDIA's plugin stands in for it, with a
+    /// driver of its own that reports those names in place of UUIDs.
+    Gke,
+}
+
+impl DeviceNames {
+    fn of(self, at: usize) -> String {
+        match self {
+            Self::Uuids => format!("GPU-00000000-0000-0000-0000-00000000000{at}"),
+            Self::Gke => format!("nvidia{at}"),
+        }
+    }
+}
+
 /// The simulated GPUs.
 pub struct Gpus {
     folder: PathBuf,
+    names: DeviceNames,
     count: usize,
 }
 
 impl Gpus {
     /// Makes a copy of the library in a folder of the test, whose driver has this number of GPUs.
-    pub fn make(test_env: &TestEnvironment, count: usize) -> anyhow::Result<Self> {
-        let gpus = Self { folder: test_env.path("nvml"), count };
+    pub fn make(test_env: &TestEnvironment, count: usize, names: DeviceNames) -> anyhow::Result<Self> {
+        let gpus = Self { folder: test_env.path(&format!("nvml-{names:?}")), names, count };
         std::fs::create_dir(&gpus.folder)?;
         let library = end_to_end::fake_nvml::library().context("libfake_nvml.so was not built with these tests")?;
         std::fs::copy(library, gpus.folder.join(LIBRARY))?;
@@ -36,8 +57,7 @@ impl Gpus {
 
     /// Marks these GPUs as used.
     pub fn used(&self, which: &[usize]) -> anyhow::Result<()> {
-        let gpu =
-            |at: usize| json!({"uuid": uuid(at), "memory_used": if which.contains(&at) { 8u64 << 30 } else { 0 }});
+        let gpu = |at: usize| json!({"uuid": self.names.of(at), "memory_used": if which.contains(&at) { 8u64 << 30 } else { 0 }});
         let state = json!({"devices": (0..self.count).map(gpu).collect::<Vec<_>>()});
         // The default path of the library's state file.
         let (state_file, part) = (self.folder.join("state.json"), self.folder.join("state.part"));
@@ -47,7 +67,9 @@ impl Gpus {
 
     /// Returns the GPU that a container's log names, as the plugin has told the container.
     pub fn named_in(&self, log: &str) -> anyhow::Result<usize> {
-        (0..self.count).find(|at| log.contains(&uuid(*at))).with_context(|| format!("no GPU is named in {log:?}"))
+        (0..self.count)
+            .find(|at| log.contains(&self.names.of(*at)))
+            .with_context(|| format!("no GPU is named in {log:?}"))
     }
 
     /// Lets NVIDIA's plugin offer the GPUs to the node's kubelet. Returns once Kubernetes can
@@ -65,12 +87,7 @@ impl Gpus {
         command.args(["--device-discovery-strategy=nvml", "--fail-on-init-error=true"]);
         command.env("LD_LIBRARY_PATH", &self.folder).env("DP_DISABLE_HEALTHCHECKS", "all").env(MARK, test_env.mark());
         let plugin = Program::start("device-plugin", command, &test_env.path(""))?;
-        wait_for("GPUs that are given out", TIMEOUT, || {
-            let node = kubectl.get(&["node", node])?;
-            let given_out = text(&node["status"]["allocatable"]["nvidia.com/gpu"]);
-            Ok((given_out == self.count.to_string()).then_some(()))
-        })
-        .with_context(|| plugin.err())?;
+        until_offered(kubectl, node, self.count).with_context(|| plugin.err())?;
         Ok(plugin)
     }
 
@@ -86,8 +103,19 @@ impl Gpus {
     }
 }
 
-fn uuid(at: usize) -> String {
-    format!("GPU-00000000-0000-0000-0000-00000000000{at}")
+/// Ends a device plugin, and waits until its GPUs are no longer allocatable.
+pub fn withdraw(plugin: Program, kubectl: &Kubectl<'_>, node: &str) -> anyhow::Result<()> {
+    // The plugin is the only child of `nsenter`.
+    let child = std::fs::read_to_string(format!("/proc/{0}/task/{0}/children", plugin.pid()))?;
+    signal(child.trim().parse()?, Signal::KILL);
+    until_offered(kubectl, node, 0)
+}
+
+fn until_offered(kubectl: &Kubectl<'_>, node: &str, count: usize) -> anyhow::Result<()> {
+    wait_for(&format!("{count} allocatable GPUs"), TIMEOUT, || {
+        let node = kubectl.get(&["node", node])?;
+        Ok((text(&node["status"]["allocatable"]["nvidia.com/gpu"]) == count.to_string()).then_some(()))
+    })
 }
 
 /// Makes a pod with one GPU, independent of Tidewater, that prints its GPU.

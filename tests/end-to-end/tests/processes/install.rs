@@ -20,7 +20,7 @@ use super::api::Api;
 use super::deploy::{Kubectl, NAMESPACE, folder};
 use super::environment::{TIMEOUT, TestEnvironment, wait_for};
 use super::federation::{free_port, identity};
-use super::gpus::{Gpus, foreign_pod, until_states};
+use super::gpus::{DeviceNames, Gpus, foreign_pod, until_states, withdraw};
 use super::planes::{programs, runtime};
 use super::program::{Program, pod_guard, tidewater};
 use crate::TestResult;
@@ -46,11 +46,16 @@ pub fn as_it_is(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     let plane = runtime.block_on(ControlPlane::start(&binaries, settings))?;
     plane.load_image(&image)?;
     let kubectl = Kubectl::of(test_env, &binaries, &plane)?;
-    let gpus = Gpus::make(test_env, GPUS)?;
+    let gpus = Gpus::make(test_env, GPUS, DeviceNames::Uuids)?;
     let installed = install(test_env, &kubectl, &gpus).and_then(|()| {
         is_roots(&plane)?;
         let plugin = gpus.offer(test_env, &binaries, &plane, &kubectl, NODE_NAME)?;
         used(test_env, &kubectl, &gpus).with_context(|| plugin.err())?;
+        withdraw(plugin, &kubectl, NODE_NAME)?;
+        let of_gke = Gpus::make(test_env, GPUS, DeviceNames::Gke)?;
+        let plugin = of_gke.offer(test_env, &binaries, &plane, &kubectl, NODE_NAME)?;
+        let (_forwarding, api) = forward(test_env, &kubectl)?;
+        whose_gpus(&kubectl, &api, &gpus, &of_gke, "gpu-of-gke").with_context(|| plugin.err())?;
         ageing::survives(test_env, &kubectl)
     });
     if installed.is_err() {
@@ -173,7 +178,7 @@ fn used(test_env: &TestEnvironment, kubectl: &Kubectl<'_>, gpus: &Gpus) -> anyho
         let node_log = kubectl.run(&["logs", "--namespace", NODES, "daemonset/node"])?;
         Ok(node_log.contains("streams to the agent at").then_some(()))
     })?;
-    whose_gpus(kubectl, &api, gpus)?;
+    whose_gpus(kubectl, &api, gpus, gpus, "gpu")?;
     submit(&api, "before")?;
     api.until("before", &["Succeeded"], TIMEOUT)?;
     let leader = format!("coordinator-{}", api.leader()?);
@@ -200,7 +205,7 @@ fn used(test_env: &TestEnvironment, kubectl: &Kubectl<'_>, gpus: &Gpus) -> anyho
 
 /// The coordinators know the user of each GPU as the kubelet does: a pod outside Tidewater, a
 /// workload, and a process that bypasses both.
-fn whose_gpus(kubectl: &Kubectl<'_>, api: &Api, gpus: &Gpus) -> anyhow::Result<()> {
+fn whose_gpus(kubectl: &Kubectl<'_>, api: &Api, gpus: &Gpus, offered: &Gpus, name: &str) -> anyhow::Result<()> {
     let node = || {
         let list = api.get(&format!("/apis/tidewater.dev/v1/clusters/{CLUSTER}/nodes"))?;
         let nodes = list["items"].as_array().cloned().unwrap_or_default();
@@ -213,21 +218,20 @@ fn whose_gpus(kubectl: &Kubectl<'_>, api: &Api, gpus: &Gpus) -> anyhow::Result<(
         let log = kubectl.run(&["logs", "theirs", "--namespace", "default"]).unwrap_or_default();
         Ok(log.contains("has ").then_some(log))
     })?;
-    let theirs = gpus.named_in(&theirs)?;
+    let theirs = offered.named_in(&theirs)?;
     let group = json!({"name": "w", "count": 1, "cpu": "100m", "memory": "32Mi", "gpus": 1, "gpu": ["H100"]});
     let command = "echo \"has $NVIDIA_VISIBLE_DEVICES\"; sleep 600";
-    api.submit(&job("gpu", json!(["sh", "-c", command]), group))?;
-    api.until("gpu", &["Running"], TIMEOUT)?;
-    let pods = ["pods", "--namespace", "default", "-l", "tidewater.dev/attempt"];
-    let pods = kubectl.get(&pods)?;
+    api.submit(&job(name, json!(["sh", "-c", command]), group))?;
+    api.until(name, &["Running"], TIMEOUT)?;
+    let pods = kubectl.get(&["pods", "--namespace", "default", "-l", &format!("tidewater.dev/workload={name}")])?;
     let ours = pods["items"][0]["metadata"]["name"].as_str().context("the workload has no pod")?.to_owned();
     let ours = wait_for("the workload's GPU", TIMEOUT, || {
         let log = kubectl.run(&["logs", &ours, "--namespace", "default"]).unwrap_or_default();
         Ok(log.contains("has ").then_some(log))
     })?;
-    let ours = gpus.named_in(&ours)?;
+    let ours = offered.named_in(&ours)?;
     let somebodys = (0..GPUS).find(|at| ![theirs, ours].contains(at)).context("a GPU that nobody has")?;
-    gpus.used(&[somebodys])?;
+    gpus.used(&[theirs, ours, somebodys])?;
     let state = |at: usize| match at {
         at if at == theirs => "foreign",
         at if at == ours => "held",
@@ -235,12 +239,13 @@ fn whose_gpus(kubectl: &Kubectl<'_>, api: &Api, gpus: &Gpus) -> anyhow::Result<(
         _ => "free",
     };
     until_states("each GPU as its own", &[0, 1, 2, 3].map(state), node)?;
+    gpus.used(&[ours, somebodys])?;
     kubectl.run(&["delete", "pod", "theirs", "--namespace", "default"])?;
     let state = |at: usize| if at == theirs { "free" } else { state(at) };
     until_states("the other's GPU as free", &[0, 1, 2, 3].map(state), node)?;
     eprintln!("    GPU {theirs} was another's, {ours} the workload's, {somebodys} in use past both");
-    api.cancel("gpu")?;
-    api.until("gpu", &["Cancelled"], TIMEOUT)?;
+    api.cancel(name)?;
+    api.until(name, &["Cancelled"], TIMEOUT)?;
     gpus.used(&[])?;
     until_states("four free GPUs again", &["free"; GPUS], node)
 }

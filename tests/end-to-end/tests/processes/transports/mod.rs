@@ -7,6 +7,7 @@ use std::net::TcpStream;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
+use end_to_end::chromium::in_own_network;
 use tokio::runtime::Runtime;
 
 use super::api::Api;
@@ -93,10 +94,31 @@ pub fn rolling_update(test_env: &TestEnvironment) -> anyhow::Result<TestResult> 
     finish(federation, &laptop)
 }
 
-/// tinyproxy is the real one. The API's own HTTPS stands for an ingress that leads to any replica.
+/// tinyproxy is the real one, and the way to it loses packets. The API's own HTTPS stands for an ingress that leads to any replica.
 pub fn without_udp(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     if Command::new("tinyproxy").arg("-v").output().is_err() {
         return Ok(TestResult::Unsupported("it needs Debian's package tinyproxy-bin".into()));
+    }
+    in_own_network(|| through_proxy(test_env))
+}
+
+/// Drops one in 30 of the TCP packets to and from a port, in the test's own network namespace.
+fn lose_packets(port: u16) -> anyhow::Result<bool> {
+    let is_own = std::fs::read_link("/proc/thread-self/ns/net")? != std::fs::read_link("/proc/self/ns/net")?;
+    if !is_own {
+        return Ok(false);
+    }
+    for end in ["--sport", "--dport"] {
+        let rule = format!("-A INPUT -p tcp {end} {port} -m statistic --mode nth --every 30 --packet 0 -j DROP");
+        ensure!(Command::new("iptables").args(rule.split(' ')).status()?.success(), "iptables {rule} has failed");
+    }
+    Ok(true)
+}
+
+fn through_proxy(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
+    let port = free_port()?;
+    if !lose_packets(port)? {
+        return Ok(TestResult::Unsupported("it needs root, for a network namespace that loses packets".into()));
     }
     let runtime = runtime()?;
     let (mut federation, balancers) = behind_balancers(test_env, &runtime)?;
@@ -110,7 +132,6 @@ pub fn without_udp(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
         vec!["--access".into(), test_env.path("access/coordinator/access.yaml").display().to_string()];
     (1..=3).try_for_each(|id| federation.start_coordinator(id))?;
 
-    let port = free_port()?;
     let settings =
         test_env.write("tinyproxy.conf", &format!("Listen 127.0.0.1\nPort {port}\nBasicAuth user secret\n"))?;
     let mut command = Command::new("tinyproxy");

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use engine::capacity::NodeCapacity;
 use protocol::api::NodeConditionKind;
 use protocol::capacity::{DeviceState, NodeState};
+use protocol::control::DiskState;
 use protocol::ids::{ClusterName, NodeName, UnixMs};
 use protocol::kubernetes::NodeTraits;
 
@@ -26,12 +27,19 @@ pub struct Symptoms<'a> {
     traits: Option<&'a NodeTraits>,
     sick: usize,
     ghosts: usize,
+    is_disk_full: bool,
 }
 
 impl<'a> Symptoms<'a> {
     /// Returns those of a node.
     pub fn of(node: &'a NodeCapacity) -> Self {
-        Self { state: node.state, traits: node.traits.as_deref(), sick: node.sick.into(), ghosts: node.ghosts.into() }
+        let traits = node.traits.as_deref();
+        Self { state: node.state, traits, sick: node.sick.into(), ghosts: node.ghosts.into(), is_disk_full: false }
+    }
+
+    /// Adds the state of the agent's disk. An agent with a full disk reports all its nodes as cordoned.
+    pub fn with_disk(self, disk: DiskState) -> Self {
+        Self { is_disk_full: disk == DiskState::Full, ..self }
     }
 
     fn of_row(table: &'a CapacityTable, row: usize) -> Self {
@@ -42,6 +50,7 @@ impl<'a> Symptoms<'a> {
             traits: table.columns.traits_of(row).map(Arc::as_ref),
             sick: count(DeviceState::Sick),
             ghosts: count(DeviceState::Ghost),
+            is_disk_full: false,
         }
     }
 
@@ -51,6 +60,7 @@ impl<'a> Symptoms<'a> {
         let mut faults = Vec::from_iter(self.traits.and_then(|traits| traits.fault.clone()));
         match self.state {
             NodeState::Stale => faults.push("its agent has no recent data about it".into()),
+            NodeState::Cordoned if self.is_disk_full => faults.push("the disk of its agent is full".into()),
             // Agents before 0.3.0 give no reason.
             NodeState::Cordoned if faults.is_empty() && !is_unschedulable => {
                 faults.push("it is not ready, cordoned or unknown in Kubernetes".into());

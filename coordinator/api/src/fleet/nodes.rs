@@ -236,7 +236,8 @@ impl<'a> ClusterNodes<'a> {
         } else if let Some(stale) = self.frame.filter(|frame| !frame.fresh) {
             add(Kind::Unreachable, "its cluster sends no data".into(), UnixMs(now.0.saturating_sub(stale.age_ms)));
         }
-        for (kind, reason) in reported.into_iter().flat_map(|node| Symptoms::of(node).conditions()) {
+        let disk = objects::disk_state(self.view, &self.cluster.info.name);
+        for (kind, reason) in reported.into_iter().flat_map(|node| Symptoms::of(node).with_disk(disk).conditions()) {
             let since = self.onsets.get(&(self.cluster.info.name.clone(), name.clone(), kind));
             add(kind, reason, since.copied().unwrap_or(now));
         }

@@ -302,6 +302,7 @@ pub fn full_disk(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
         tidewater cancel loud
         fails 1 cancelled tidewater wait loud
         for command in clusters doctor; do eventually prints "north's agent is full" tidewater $command; done
+        eventually prints 'the disk of its agent is full' tidewater nodes
         has "$(curl -sf --noproxy '*' "$TIDEWATER_SERVER/metrics")" 'tidewater_cluster_agent_disk_full{member_cluster="north"} 1'
         "#,
     )?;

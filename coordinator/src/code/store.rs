@@ -209,6 +209,8 @@ impl Store {
             (free.saturating_sub(RESERVE), CodeLimit::Disk),
         ];
         match limits.into_iter().find(|(left, _)| needed > *left) {
+            // The user can compare this with `df`.
+            Some((_, limit @ CodeLimit::Disk)) => Err(CodeError::Full { needed, left: free, limit }),
             Some((left, limit)) => Err(CodeError::Full { needed, left, limit }),
             None => Ok(()),
         }

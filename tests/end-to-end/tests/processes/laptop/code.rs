@@ -6,7 +6,7 @@ use anyhow::ensure;
 
 use super::Laptop;
 use crate::TestResult;
-use crate::environment::{MARK, TIMEOUT, TestEnvironment, wait_for};
+use crate::environment::{MARK, SmallDisk, TIMEOUT, TestEnvironment, wait_for};
 use crate::federation::{CLUSTERS, Federation, free_port};
 use crate::program::Program;
 
@@ -130,6 +130,58 @@ pub fn in_a_bucket(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     // The cluster has fetched this code before.
     laptop.run("tidewater release later; tidewater wait later")?;
     laptop.run("tidewater cluster drain north; fails 1 'logs of 1 attempt' tidewater cluster remove north")?;
+    federation.stop()?;
+    Ok(TestResult::Passed)
+}
+
+/// A coordinator whose disk is below its reserve says so, and deletes the chunk that its predecessor was writing.
+pub fn on_a_small_disk(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
+    let mut federation = Federation::prepare(test_env, 1)?;
+    let Some(_disk) = SmallDisk::mount(federation.data_dir(1), 890 << 10)? else {
+        return Ok(TestResult::Unsupported("a small file system can't be mounted here".into()));
+    };
+    federation.start_coordinator(1)?;
+    federation.kill_coordinator(1);
+    let partial = federation.data_dir(1).join("code/default/chunks/0123#1");
+    std::fs::create_dir_all(partial.with_file_name(""))?;
+    std::fs::write(&partial, "half")?;
+    federation.start_coordinator(1)?;
+    let laptop = Laptop::of(test_env, federation.api.places()).with("PARTIAL", partial.display());
+    laptop.run(PROJECT)?;
+    laptop.run(
+        r#"
+        said=$(submit --retry-for 0s --code project -- true 2>&1) || true
+        [[ $said =~ 8[0-9][0-9]\ MiB ]] || { echo "$said"; false; }
+        eventually prints 'takes no uploads of code and keeps no logs' curl -s --noproxy '*' "$TIDEWATER_SERVER/warnings"
+        test ! -e "$PARTIAL"
+        "#,
+    )?;
+    federation.stop()?;
+    Ok(TestResult::Passed)
+}
+
+/// The job's `tar` never ends, so that the copy is under way when its coordinator is killed.
+pub fn copy_loses_its_coordinator(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
+    let mut federation = Federation::prepare(test_env, 1)?;
+    federation.start_coordinator(1)?;
+    federation.start_agent(0)?;
+    let laptop = Laptop::of(test_env, federation.api.places()).with("COORDINATOR", federation.coordinator(1)?.pid());
+    laptop.run(
+        r#"
+        mkdir bin
+        printf '#!/bin/sh\ntouch %s/begun; exec sleep 600\n' "$PWD" >bin/tar
+        chmod +x bin/tar
+        submit --name job --env "PATH=$PWD/bin:/usr/bin:/bin" -- sleep 600
+        tidewater wait job --for running
+        { eventually test -e begun; kill -KILL $COORDINATOR; } &
+        said=$(tidewater cp job:result . 2>&1) || true
+        has "$said" 'the copy may be incomplete'
+        [[ $said != *'`tar`'* ]]
+        "#,
+    )?;
+    federation.kill_coordinator(1);
+    federation.start_coordinator(1)?;
+    laptop.run("tidewater cancel job; fails 1 cancelled tidewater wait job")?;
     federation.stop()?;
     Ok(TestResult::Passed)
 }

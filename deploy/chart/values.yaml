@@ -191,6 +191,9 @@ agent:
     firmPriorityClassName: ""
     podLabels: {}
     podAnnotations: {}
+    # The containers that a service mesh injects and that may add NET_ADMIN and NET_RAW, each with the
+    # repository of its image: {istio-init: docker.io/istio/proxyv2}.
+    injectedContainers: {}
     # If false, the agent may not create namespaces, and jobs in missing ones fail.
     createNamespaces: true
 

@@ -63,6 +63,10 @@ pub struct KubernetesArgs {
     /// useKubernetesProxy (repeatable)
     #[arg(long = "kuberay-source", requires = "kubernetes", value_name = "CIDR")]
     pub kuberay_sources: Vec<ipnet::IpNet>,
+    /// Name the containers of each pod in an annotation, by which the chart's policy knows those that a service mesh
+    /// has injected
+    #[arg(long, requires = "kubernetes")]
+    pub list_own_containers: bool,
     /// The priority class of all pods, for the cluster's own scheduler [default: the cluster's
     /// default]
     #[arg(long, requires = "kubernetes", value_name = "NAME")]
@@ -213,6 +217,7 @@ impl KubernetesArgs {
                 .map(|(image, address)| GuardSettings { image, address }),
             spark_service_account: self.spark_service_account.clone(),
             spark_operator_namespaces: self.spark_operator_namespaces.iter().map(ToString::to_string).collect(),
+            lists_own_containers: self.list_own_containers,
             kuberay_sources: self.kuberay_sources.iter().map(|range| range.trunc().to_string()).collect(),
             priority_class: self.priority_class.clone(),
             non_preemptible_priority_class: self.firm_priority_class.clone(),

@@ -57,6 +57,10 @@ spec:
       expression: >-
         ['AUDIT_WRITE', 'CHOWN', 'DAC_OVERRIDE', 'FOWNER', 'FSETID', 'KILL', 'MKNOD', 'NET_BIND_SERVICE', 'SETFCAP',
         'SETGID', 'SETPCAP', 'SETUID', 'SYS_CHROOT'] + (variables.profile == 'gpu-training' ? ['IPC_LOCK'] : [])
+    - name: withForbiddenCapabilities
+      expression: >-
+        variables.containers.filter(c, !c.?securityContext.?capabilities.?add.orValue([]).all(added,
+        added in variables.capabilities))
   validations:
     - expression: >-
         !object.spec.?hostNetwork.orValue(false) && !object.spec.?hostPID.orValue(false) &&
@@ -70,14 +74,12 @@ spec:
         "containers of jobs in namespace " + request.namespace + " may not be privileged, unless it has the label
         tidewater.dev/pods=privileged"
       reason: Forbidden
-    - expression: >-
-        variables.containers.all(c, c.?securityContext.?capabilities.?add.orValue([]).all(added,
-        added in variables.capabilities))
+    - expression: size(variables.withForbiddenCapabilities) == 0
       messageExpression: >-
         "jobs in namespace " + request.namespace + " may not add these capabilities, as container " +
-        variables.containers.filter(c, !c.?securityContext.?capabilities.?add.orValue([]).all(added,
-        added in variables.capabilities))[0].name + " does. A service mesh needs its CNI plugin. The label
-        tidewater.dev/pods=gpu-training on the namespace allows IPC_LOCK, and tidewater.dev/pods=privileged all"
+        variables.withForbiddenCapabilities[0].name + " does. A service mesh needs its CNI plugin, or the chart's value
+        agent.jobs.injectedContainers. The label tidewater.dev/pods=gpu-training on the namespace allows IPC_LOCK, and
+        tidewater.dev/pods=privileged all"
       reason: Forbidden
     - expression: >-
         object.spec.?volumes.orValue([]).all(v, !has(v.hostPath) || (!v.hostPath.path.contains('..') &&

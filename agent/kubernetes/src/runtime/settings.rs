@@ -96,6 +96,8 @@ pub struct KubernetesSettings {
     pub spark_operator_namespaces: Vec<String>,
     /// The address ranges from which KubeRay's requests come if they pass through the API server.
     pub kuberay_sources: Vec<String>,
+    /// True if pod templates name their containers, so that a policy can tell which ones the cluster has injected.
+    pub lists_own_containers: bool,
     /// The priority class of workloads' pods. `None` is the cluster's default.
     pub priority_class: Option<String>,
     /// The priority class of non-preemptible workloads. `None` if it is [`Self::priority_class`].
@@ -163,6 +165,7 @@ impl KubernetesSettings {
             spark_service_account: "spark".to_owned(),
             spark_operator_namespaces: vec![],
             kuberay_sources: vec![],
+            lists_own_containers: false,
             priority_class: None,
             non_preemptible_priority_class: None,
             pod_annotations: vec![],

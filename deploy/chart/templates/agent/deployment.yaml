@@ -70,6 +70,9 @@ spec:
             {{- range $key, $value := $role.jobs.podAnnotations }}
             - {{ include "tidewater.flag" (list "pod-annotation" (printf "%s=%s" $key $value)) }}
             {{- end }}
+            {{- if $role.jobs.injectedContainers }}
+            - --list-own-containers
+            {{- end }}
             {{- with $role.extraArgs }}
             {{- toYaml . | nindent 12 }}
             {{- end }}

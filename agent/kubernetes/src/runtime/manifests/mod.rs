@@ -15,6 +15,7 @@ mod names;
 mod native;
 mod nodes;
 mod overlay;
+mod own_containers;
 mod pod;
 mod ray;
 mod resized_cluster;
@@ -76,12 +77,17 @@ impl Manifests {
             recorded_name: launch_context.object_name.as_deref(),
         };
         let framework = order.spec.framework()?;
-        let FrameworkObjects { objects, samples } = match (&order.spec.manifest, framework) {
+        let FrameworkObjects { mut objects, mut samples } = match (&order.spec.manifest, framework) {
             (Some(manifest), _) => native::objects(&layout, framework, manifest),
             (None, Framework::Batch) => batch::objects(&layout),
             (None, Framework::Ray) => ray::objects(&layout),
             (None, Framework::Spark) => spark::objects(&layout),
         }?;
+        if settings.lists_own_containers {
+            for manifest in objects.iter_mut().chain(&mut samples) {
+                own_containers::list_own_containers(&mut manifest.object);
+            }
+        }
         let group = |pod: &Manifest| GroupName::new(pod.object["metadata"]["labels"][GROUP].as_str()?).ok();
         let guards = samples.iter().filter_map(|pod| Some((group(pod)?, guard::count_guards(&pod.object))));
         let members = order.placement.iter().map(|placement| (placement.group.clone(), placement.members()));

@@ -67,6 +67,13 @@ spec:
         "jobs may use service account " + variables.account + ", so its pods and pod templates need the label
         tidewater.dev/of-job, which puts them under the policy for jobs"
       reason: Forbidden
+    {{- if .Values.agent.jobs.injectedContainers }}
+    - expression: >-
+        !variables.needsLabel || !has(variables.pod.metadata) || !has(variables.pod.metadata.annotations) ||
+        !('tidewater.dev/own-containers' in variables.pod.metadata.annotations)
+      message: only Tidewater's agent may set the annotation tidewater.dev/own-containers
+      reason: Forbidden
+    {{- end }}
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -54,6 +54,30 @@ spec:
       expression: >-
         ['AUDIT_WRITE', 'CHOWN', 'DAC_OVERRIDE', 'FOWNER', 'FSETID', 'KILL', 'MKNOD', 'NET_BIND_SERVICE', 'SETFCAP',
         'SETGID', 'SETPCAP', 'SETUID', 'SYS_CHROOT'] + (variables.profile == 'gpu-training' ? ['IPC_LOCK'] : [])
+    {{- with .Values.agent.jobs.injectedContainers }}
+    # The agent lists a template's containers, so all others were injected. That list proves nothing for
+    # the pods that jobs or Spark create.
+    - name: isListed
+      expression: >-
+        object.metadata.?annotations[?'tidewater.dev/own-containers'].hasValue() &&
+        !object.metadata.?labels[?'spark-role'].hasValue() &&
+        !request.userInfo.username.startsWith('system:serviceaccount:' + request.namespace + ':')
+    # Meshes let a pod choose the image of its injected containers, so the repository is checked too.
+    - name: injected
+      expression: >-
+        variables.containers.filter(c, variables.isListed &&
+        !(c.name in object.metadata.annotations['tidewater.dev/own-containers'].split(',')) && (
+        {{- range $name, $repository := . }}
+        (c.name == '{{ $name }}' && c.image.matches('^{{ $repository | replace "." "[.]" }}(:[^/]+|@[^/]+)?$')) ||
+        {{- end }}
+        false)).map(c, c.name)
+    {{- end }}
+    - name: withForbiddenCapabilities
+      expression: >-
+        variables.containers.filter(c, !c.?securityContext.?capabilities.?add.orValue([]).all(added,
+        added in variables.capabilities
+        {{- if .Values.agent.jobs.injectedContainers }} || (c.name in variables.injected && added in ['NET_ADMIN', 'NET_RAW'])
+        {{- end }}))
   validations:
     - expression: >-
         !object.spec.?hostNetwork.orValue(false) && !object.spec.?hostPID.orValue(false) &&
@@ -67,14 +91,12 @@ spec:
         "containers of jobs in namespace " + request.namespace + " may not be privileged, unless it has the label
         tidewater.dev/pods=privileged"
       reason: Forbidden
-    - expression: >-
-        variables.containers.all(c, c.?securityContext.?capabilities.?add.orValue([]).all(added,
-        added in variables.capabilities))
+    - expression: size(variables.withForbiddenCapabilities) == 0
       messageExpression: >-
         "jobs in namespace " + request.namespace + " may not add these capabilities, as container " +
-        variables.containers.filter(c, !c.?securityContext.?capabilities.?add.orValue([]).all(added,
-        added in variables.capabilities))[0].name + " does. A service mesh needs its CNI plugin. The label
-        tidewater.dev/pods=gpu-training on the namespace allows IPC_LOCK, and tidewater.dev/pods=privileged all"
+        variables.withForbiddenCapabilities[0].name + " does. A service mesh needs its CNI plugin, or the chart's value
+        agent.jobs.injectedContainers. The label tidewater.dev/pods=gpu-training on the namespace allows IPC_LOCK, and
+        tidewater.dev/pods=privileged all"
       reason: Forbidden
     - expression: >-
         object.spec.?volumes.orValue([]).all(v, !has(v.hostPath) || (!v.hostPath.path.contains('..') &&

@@ -2,6 +2,7 @@
 
 pub mod clouds;
 pub mod lifecycle;
+pub mod meshes;
 pub mod values;
 
 use std::process::Command;

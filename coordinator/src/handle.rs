@@ -229,7 +229,7 @@ pub enum Request {
     Logs {
         /// The log.
         question: LogQuery,
-        /// What its agent may leave out.
+        /// The parts of the log that its agent may leave out.
         hints: LogHints,
         /// The receiver of the log. Reading ends when it is dropped.
         chunks: mpsc::Sender<Result<Vec<u8>, LogFailure>>,

@@ -45,7 +45,7 @@ pub struct Dialer {
 pub struct Dialed {
     /// The connection.
     pub connection: Connection,
-    /// What carries it.
+    /// The connection's transport.
     pub transport: Transport,
 }
 

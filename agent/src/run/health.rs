@@ -48,7 +48,7 @@ pub struct LinkCondition {
     pub address: Address,
     /// Whether it is connected. `None` until the first attempt has an outcome.
     pub outcome: Option<Result<(), Fault>>,
-    /// What carries the connection, or has carried the last one.
+    /// The transport of the connection, or of the last one.
     pub transport: Transport,
     /// How often an established connection was lost.
     pub disconnects: u64,

@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn client_label_is_selected_only_if_no_gpu_node_lacks_it() {
+    fn client_label_is_selected_if_all_nodes_have_it() {
         let node = |labels| json!({"metadata": {"labels": labels}, "status": {"capacity": {"nvidia.com/gpu": "8"}}});
         let managed = node(json!({DRIVER_CLIENT: "true"}));
         assert!(all_have_client_label(&[managed.clone(), json!({})]));

@@ -302,7 +302,7 @@ fn log_that_keeps_breaking_off_is_an_error() {
 }
 
 #[test]
-fn log_of_an_old_coordinator_is_incomplete_while_its_job_runs() {
+fn old_coordinator_cannot_end_a_running_log() {
     let fake = Fake::start(|request| match request.path.starts_with("/logs/") {
         true => Answer::Stream(vec![(0, "one\n".into())], End::Well),
         false => ok(workload_with("w", "Running", 1)),

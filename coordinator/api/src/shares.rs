@@ -1,4 +1,4 @@
-//! What the users of a replica share, and each user's part of it (`docs/reference/limits.md`).
+//! The resources that the users of a replica share, and each user's part of them (`docs/reference/limits.md`).
 //!
 //! A part is released when its [`Share`] is dropped, so it belongs into the body or the task that ends with the client's
 //! connection. Without sign-in there are no users, and only the totals apply.

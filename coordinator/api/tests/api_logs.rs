@@ -18,7 +18,7 @@ struct Gang {
     api: Served,
 }
 
-/// What a client has got so far.
+/// The output that a client has received so far.
 #[derive(Default)]
 struct Received {
     text: String,

@@ -75,7 +75,7 @@ fn restored_file_with_an_old_time_is_compiled() {
 }
 
 #[test]
-fn build_that_was_not_recorded_hides_no_edit_of_another_checkout() {
+fn unrecorded_build_hides_no_edit() {
     let checkouts = Checkouts::new();
     checkouts.shell("cp -r a b; sed -i s/one/two/ b/src/main.rs; touch a/src/main.rs");
     checkouts.shell("cd a; source tests/setup/build; use_build; cargo_with_features build");

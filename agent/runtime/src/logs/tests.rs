@@ -192,7 +192,7 @@ fn total_is_kept_at_the_cost_of_the_longest_logs() {
 }
 
 #[test]
-fn gap_at_the_end_is_noted_although_no_file_can_be_created() {
+fn final_gap_is_noted_without_a_new_file() {
     let mut logs = Logs::with_limit(1024 * KIB);
     logs.write("w-0", 0..2);
     // Folders in place of its files fail as a full XFS does.
@@ -217,7 +217,7 @@ fn since_and_tail_show_the_end_of_a_progress_bar() {
 }
 
 #[test]
-fn logs_that_may_not_be_copied_yet_lose_only_their_middle() {
+fn uncopied_logs_lose_only_their_middle() {
     let mut all = Vec::from_iter((0..3).map(|_| Logs::with_limit(64 * 1024 * KIB)));
     all.iter_mut().for_each(|logs| logs.write("w-0", 0..30_000));
     let ended = Vec::from_iter(all.iter().map(|logs| AttemptLogs { path: logs.folder.path().into(), is_live: false }));

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn cursor_of_too_many_members_keeps_the_latest_and_says_so() {
+    fn overlong_cursor_keeps_the_latest_members() {
         let decoded = Cursor::decode(&cursor(100_000).encode()).unwrap();
         assert!(decoded.lacks_members && decoded.positions.contains_key("workers-99999"));
     }

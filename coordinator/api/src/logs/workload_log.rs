@@ -39,7 +39,7 @@ impl From<ApiError> for Interruption {
     }
 }
 
-/// What comes next, by the workload's record.
+/// The next step, by the workload's record.
 enum Step {
     Read {
         selected: Box<Selected>,

@@ -75,7 +75,7 @@ for number in $(seq 40); do
 done
 "#;
 
-/// What must work meanwhile. Even the careless user can still stop a job.
+/// The commands that must work meanwhile. Even the careless user can still stop a job.
 const OTHERS_WORK: &str = r#"
 as_user bob submit -n team-b --name $NAME --env "$MARKED" -- sh -c 'echo result=42; exec sleep 900'
 as_user bob wait -n team-b $NAME --for running

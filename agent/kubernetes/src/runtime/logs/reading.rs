@@ -126,7 +126,7 @@ fn with_departed(request: &LogRequest, copy: Option<&LogCopy>, current: &[Source
     all
 }
 
-/// What the tasks of one request share.
+/// The state that the tasks of one request share.
 struct Context {
     shared: Arc<Shared>,
     request: LogRequest,

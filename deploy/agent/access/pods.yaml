@@ -77,7 +77,8 @@ spec:
     - expression: size(variables.withForbiddenCapabilities) == 0
       messageExpression: >-
         "jobs in namespace " + request.namespace + " may not add these capabilities, as container " +
-        variables.withForbiddenCapabilities[0].name + " does. A service mesh needs its CNI plugin, or the chart's value
+        variables.withForbiddenCapabilities[0].name + " does, with the image " +
+        variables.withForbiddenCapabilities[0].image + ". A service mesh needs its CNI plugin, or the chart's value
         agent.jobs.injectedContainers. The label tidewater.dev/pods=gpu-training on the namespace allows IPC_LOCK, and
         tidewater.dev/pods=privileged all"
       reason: Forbidden

@@ -63,9 +63,11 @@ spec:
         !object.metadata.?labels[?'spark-role'].hasValue() &&
         !request.userInfo.username.startsWith('system:serviceaccount:' + request.namespace + ':')
     # Meshes let a pod choose the image of its injected containers, so the repository is checked too.
+    # Istio's annotation with overrides could replace their command or mounts.
     - name: injected
       expression: >-
-        variables.containers.filter(c, variables.isListed &&
+        variables.containers.filter(c, variables.isListed && !has(c.command) &&
+        !('proxy.istio.io/overrides' in object.metadata.annotations) &&
         !(c.name in object.metadata.annotations['tidewater.dev/own-containers'].split(',')) && (
         {{- range $name, $repository := . }}
         (c.name == '{{ $name }}' && c.image.matches('^{{ $repository | replace "." "[.]" }}(:[^/]+|@[^/]+)?$')) ||
@@ -94,7 +96,8 @@ spec:
     - expression: size(variables.withForbiddenCapabilities) == 0
       messageExpression: >-
         "jobs in namespace " + request.namespace + " may not add these capabilities, as container " +
-        variables.withForbiddenCapabilities[0].name + " does. A service mesh needs its CNI plugin, or the chart's value
+        variables.withForbiddenCapabilities[0].name + " does, with the image " +
+        variables.withForbiddenCapabilities[0].image + ". A service mesh needs its CNI plugin, or the chart's value
         agent.jobs.injectedContainers. The label tidewater.dev/pods=gpu-training on the namespace allows IPC_LOCK, and
         tidewater.dev/pods=privileged all"
       reason: Forbidden

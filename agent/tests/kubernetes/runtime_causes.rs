@@ -213,6 +213,7 @@ pub async fn notices(client: &Client) -> anyhow::Result<()> {
         Signal::Condition("Ready", "False", "node is shutting down"),
         Signal::Condition("PreemptionScheduled", "True", "Preempt Scheduled: Thu, 01 Jan 2026 00:00:30 GMT"),
         Signal::Karpenter("SpotInterrupted"),
+        Signal::Karpenter("InstanceUnhealthy"),
         Signal::Karpenter("CapacityReservationInstanceInterrupted"),
         Signal::EndOfCapacityBlock,
         Signal::Eviction,

@@ -21,6 +21,8 @@ const MACHINE_GONE: &str = "DeletingNode";
 /// The reasons of Karpenter's events about a machine that the cloud is going to stop, whatever anybody does.
 pub(super) const INTERRUPTIONS: [&str; 4] =
     ["SpotInterrupted", "CapacityReservationInstanceInterrupted", "InstanceStopping", "InstanceTerminating"];
+/// The reason of Karpenter's event about a machine that fails its health checks. Karpenter drains it, but it may stay on.
+pub(super) const UNHEALTHY: &str = "InstanceUnhealthy";
 /// The time after which an interrupted or terminated machine is certainly off, in ms. The longest notice is two minutes.
 const RECLAIM_MS: u64 = 300_000;
 /// The grace period of pods that don't name one, in seconds.
@@ -246,6 +248,7 @@ mod tests {
         assert_eq!(state("RemovingNode", "2026-01-01T00:00:00Z"), NodeState::Deleted, "whoever deleted it");
         assert!(NodeProof::default().is_complete(NodeState::Off, 30, 60_000, MonotonicMs(0)));
         assert_eq!(state("SpotInterrupted", "2025-12-31T23:59:59Z"), NodeState::Deleted, "an earlier machine");
+        assert_eq!(state(UNHEALTHY, "2026-01-01T00:00:00Z"), NodeState::Deleted, "it may still be on");
         let reclaimed = state("SpotInterrupted", "2026-01-01T00:00:00Z");
         assert_eq!(state("InstanceTerminating", "2026-01-01T00:00:00Z"), NodeState::Reclaimed);
         assert_eq!(state("Finalized", "2026-01-01T00:00:00Z"), NodeState::Deleted, "perhaps by hand");

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::api_client::{ApiClient, RequestError};
-use super::departed::INTERRUPTIONS;
+use super::departed::{INTERRUPTIONS, UNHEALTHY};
 use super::observed::ObservedObjects;
 use super::response_cache::ResponseCache;
 use crate::kube::{NODE_HEALTH, NodeHealth, WatchUpdate, WatchedNode, follow, follow_terminations};
@@ -216,7 +216,10 @@ async fn interrupted_nodes(api: &ApiClient) -> BTreeMap<String, String> {
     let events: Api<Event> = Api::namespaced(api.client(), NODE_EVENTS);
     let warnings = ListParams::default().fields("involvedObject.kind=Node,type!=Normal");
     let interruption = |event: Event| {
-        event.involved_object.name.zip(event.reason.filter(|reason| INTERRUPTIONS.contains(&reason.as_str())))
+        event
+            .involved_object
+            .name
+            .zip(event.reason.filter(|reason| INTERRUPTIONS.contains(&reason.as_str()) || reason == UNHEALTHY))
     };
     match api.pages_with(&events, warnings).await {
         Ok((events, _)) => events.into_iter().filter_map(interruption).collect(),

@@ -54,6 +54,8 @@ impl std::fmt::Display for CoordinatorUrl {
 pub(super) struct Https {
     pub url: CoordinatorUrl,
     client: reqwest::Client,
+    /// The host and port of the proxy.
+    proxy: Option<String>,
 }
 
 impl Https {
@@ -66,7 +68,11 @@ impl Https {
             versions.map_err(failed)?.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
         let builder =
             reqwest::Client::builder().tls_backend_preconfigured(tls).redirect(reqwest::redirect::Policy::none());
-        Ok(Self { url, client: builder.pool_max_idle_per_host(0).build().map_err(failed)? })
+        Ok(Self {
+            proxy: super::proxy::of(&url)?,
+            url,
+            client: builder.pool_max_idle_per_host(0).build().map_err(failed)?,
+        })
     }
 
     pub async fn open(&self, replica: ReplicaId) -> Result<WebSocketStream<Upgraded>, WebSocketError> {
@@ -77,12 +83,24 @@ impl Https {
             .header("upgrade", "websocket")
             .header("sec-websocket-version", "13")
             .header("sec-websocket-key", generate_key());
-        let mut response = request.send().await.map_err(failed)?;
+        let mut response = request.send().await.map_err(|error| match &self.proxy {
+            Some(proxy) => WebSocketError::Connection(format!("{}, through the proxy {proxy}", failed(error))),
+            None => failed(error),
+        })?;
         let status = response.status();
         if status != StatusCode::SWITCHING_PROTOCOLS {
+            let location = response.headers().get("location").and_then(|value| value.to_str().ok());
+            let redirect = location.map(|location| format!("it redirects to {location}, which agents don't follow"));
             let body = response.chunk().await.ok().flatten().unwrap_or_default();
             let of_api = serde_json::from_slice::<serde_json::Value>(&body).unwrap_or_default();
-            let message = of_api["message"].as_str().unwrap_or("it does not pass WebSockets to a coordinator");
+            let message = match &redirect {
+                Some(redirect) => redirect,
+                // The route for agents needs no credential.
+                None if status == StatusCode::UNAUTHORIZED => {
+                    "an ingress asks for a sign-in, or passes on a prefix of the path"
+                }
+                None => of_api["message"].as_str().unwrap_or("it does not pass WebSockets to a coordinator"),
+            };
             return Err(WebSocketError::Refused { status, message: message.chars().take(MAX_QUOTED).collect() });
         }
         let config = WebSocketConfig::default()

@@ -1,6 +1,7 @@
 //! Carries a QUIC connection over a WebSocket, for networks that block UDP ([`protocol::quic::websocket`]).
 
 mod https;
+mod proxy;
 mod socket;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -31,6 +32,9 @@ pub enum WebSocketError {
     /// The address, or a proxy, can't be reached.
     #[error("{0}")]
     Connection(String),
+    /// A proxy's address would be misread.
+    #[error("{0} is not a valid address: percent-encode the password, as in http://user:p%40ss@proxy:3128")]
+    BadProxy(&'static str),
     /// The server did not upgrade the connection.
     #[error("status {status}: {message}")]
     Refused {

@@ -60,7 +60,7 @@ async fn examine_replica(client: &Client, limit: Duration, survey: &mut Survey) 
     for cluster in clusters.iter().filter(|it| it.status.agent_version.is_none() && it.status.phase != "Lost") {
         let finding = Check::Udp.warning(
             format!("the agent is not connected to {subject}"),
-            "Let it reach every replica on UDP. Its log names the cause, as does `tidewater doctor --context NAME`",
+            "Let it reach every replica on UDP, or through its coordinatorUrl. Its log names the cause, as does `tidewater doctor --context NAME`",
         );
         report.add(&format!("cluster {}", cluster.metadata.name), finding);
     }

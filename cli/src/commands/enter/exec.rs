@@ -129,7 +129,7 @@ pub(super) fn exit_code(end: Option<CommandEnd>, key: &WorkloadKey) -> Result<i3
             Err(Failure::Workload(format!("the command failed in {key}: {}", reason.replace(char::is_control, " "))))
         }
         None => Err(Failure::Workload(format!(
-            "the connection to {key} ended before the command: its attempt or your access has ended, or a coordinator has stopped"
+            "the connection to {key} ended before the command: its attempt or your access has ended, a coordinator has stopped, or the agent has lost its connection"
         ))),
     }
 }

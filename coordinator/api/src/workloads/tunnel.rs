@@ -87,7 +87,8 @@ impl Destination {
                 "the {noun} of attempt {number} of workload {key} in cluster {cluster} is not available: {why}"
             );
             if has_target && matches!(why, PageError::Unanswered(_)) {
-                text += "; if that agent is older than 0.3.0, upgrade it";
+                text +=
+                    "; check its connection with `tidewater doctor`, and if that agent is older than 0.3.0, upgrade it";
             }
             match why {
                 // Clients repeat a request after status 503, and a command must not run twice.

@@ -98,6 +98,7 @@ fn open(file: &Path, found: &[(u128, AttemptState)]) -> Agent {
         prices: vec![],
         separates_jobs: false,
         autoscaling: None,
+        named_only: Default::default(),
         features: Default::default(),
         kinds: Default::default(),
     };

@@ -149,6 +149,7 @@ impl SyntheticFleet {
                 prices: vec![],
                 separates_jobs: false,
                 autoscaling: None,
+                named_only: Default::default(),
                 features: Default::default(),
                 kinds: Default::default(),
             };

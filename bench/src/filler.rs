@@ -49,6 +49,7 @@ impl Filler {
             prices,
             separates_jobs: false,
             autoscaling: None,
+            named_only: Default::default(),
             features: Default::default(),
             kinds: Default::default(),
         };

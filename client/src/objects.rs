@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use protocol::access::{BINDING_KIND, BindingObject, BindingSpec};
-use protocol::api::{List, Metadata};
+use protocol::api::{List, Metadata, Status};
 use protocol::data::{DATA_KIND, DataObject, DataSpec};
 use protocol::ids::{BindingName, DataName, DefinitionName, Namespace, PoolName};
 use protocol::kinds::{Catalog, KindObject, KindSpec, RUNTIME_KIND, RuntimeObject, RuntimeSpec, WORKLOAD_KIND};
@@ -15,7 +15,7 @@ use reqwest::Method;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::{Client, ClientError, Pages, ROOT};
+use crate::{Client, ClientError, Pages, ROOT, Reply};
 
 /// An object without a namespace that clients write as a whole.
 pub trait ConfigObject: Serialize + DeserializeOwned {
@@ -98,6 +98,12 @@ impl Client {
         let body = serde_json::to_vec(object).expect("an object of the API has only text keys");
         let path = [T::ROOT, &[T::PATH, object.metadata().name.as_str()]].concat();
         self.request(Method::PUT, &path, &[], Some(&body)).await?.read()
+    }
+
+    /// Resets the balances of a pool, of the pools below it, and of their users.
+    pub async fn reset_balance(&self, pool: &PoolName) -> Result<Reply<Status>, ClientError> {
+        let path = [ROOT, &[PoolObject::PATH, pool.as_str(), "reset-balance"]].concat();
+        self.request(Method::POST, &path, &[], None).await?.read()
     }
 
     /// Deletes an object.

@@ -19,7 +19,7 @@ use crate::replica::FleetEvent;
 /// The upper bounds of the histogram of waits, in seconds.
 pub const WAIT_BUCKETS: [u64; 12] = [1, 10, 30, 60, 300, 900, 1_800, 3_600, 14_400, 43_200, 86_400, 604_800];
 /// All labels of [`Outcome::Preempted`].
-pub const PREEMPTION_REASONS: [&str; 9] = [
+pub const PREEMPTION_REASONS: [&str; 10] = [
     "reclaim",
     "priority",
     "backfill",
@@ -27,6 +27,7 @@ pub const PREEMPTION_REASONS: [&str; 9] = [
     "extra_members",
     "consolidation",
     "stranded_gpus",
+    "turn",
     "drain",
     "node_shutdown",
 ];
@@ -156,7 +157,8 @@ fn outcome_of_end(attempt: &Attempt, state: &AttemptState) -> Option<Outcome> {
 
 fn reason_label(reason: &PreemptionReason) -> &'static str {
     match reason {
-        PreemptionReason::OverEntitlement { .. } => "reclaim",
+        PreemptionReason::OverEntitlement { .. } | PreemptionReason::BeyondReservation => "reclaim",
+        PreemptionReason::Turn => "turn",
         PreemptionReason::Priority { .. } => "priority",
         PreemptionReason::Backfilled => "backfill",
         PreemptionReason::AttainedService { .. } => "attained_service",

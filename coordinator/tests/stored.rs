@@ -289,6 +289,7 @@ fn bind(term: Term, name: &str, uid: u128) -> Command {
             bypassed: vec![],
             despite: None,
             omitted: None,
+            turn: None,
         }
         .into(),
     }))
@@ -323,6 +324,7 @@ fn commands(term: Term) -> Vec<Command> {
         prices: vec![Price { sku: Sku::from_driver("H100"), milli_per_gpu_hour: 2500 }],
         separates_jobs: false,
         autoscaling: None,
+        named_only: Default::default(),
         features: Default::default(),
         kinds: Default::default(),
     };

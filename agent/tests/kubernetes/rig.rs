@@ -46,6 +46,7 @@ impl Rig {
             prices: vec![],
             separates_jobs: false,
             autoscaling: None,
+            named_only: Default::default(),
             features: Default::default(),
             kinds: Default::default(),
         };

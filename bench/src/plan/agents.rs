@@ -220,6 +220,7 @@ fn open(name: &str, nodes: Vec<DeclaredNode>) -> Result<Agent> {
         prices: vec![],
         separates_jobs: true,
         autoscaling: None,
+        named_only: Default::default(),
         features: Features::OF_PROCESSES,
         kinds: Default::default(),
     };

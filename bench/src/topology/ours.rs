@@ -58,6 +58,7 @@ impl Input {
             prices: vec![],
             separates_jobs: false,
             autoscaling: None,
+            named_only: Default::default(),
             features: Default::default(),
             kinds: Default::default(),
         };

@@ -7,6 +7,7 @@ use protocol::pool::objects::{OwnershipObject, PoolObject};
 use tidewater_client::Client;
 
 use super::config::{Files, apply, apply_all, delete_all};
+use super::each;
 use crate::args::Global;
 use crate::manifest::config::{PoolConfig, out_of_order, parents_first, read_pools};
 use crate::render::{Out, pools, progress};
@@ -26,6 +27,12 @@ enum PoolAction {
     /// Delete pools; they must have no unfinished workloads, no child pools and no ownership rules
     Delete {
         /// Pools to delete
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<PoolName>,
+    },
+    /// Forget the past use of pools, of the pools below them, and of their users
+    ResetBalance {
+        /// Pools whose balances to reset
         #[arg(required = true, value_name = "NAME")]
         names: Vec<PoolName>,
     },
@@ -74,6 +81,11 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
         }
         PoolAction::Delete { names } => delete_all::<PoolObject>(&names, "pool", global, out).await,
         PoolAction::DeleteRule { owners } => delete_all::<OwnershipObject>(&owners, "ownershiprule", global, out).await,
+        PoolAction::ResetBalance { names } => {
+            let client = connect(global, PATIENCE_TO_CHANGE)?;
+            let reset = async |name: &PoolName| client.reset_balance(name).await.map(Some);
+            each("pool", &names, out, reset, |_| "reset").await
+        }
         PoolAction::Rules => {
             let client = connect(global, PATIENCE_TO_READ)?;
             let list = progress::with_spinner("waiting for the server", client.config::<OwnershipObject>()).await?;

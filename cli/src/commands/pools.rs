@@ -11,14 +11,14 @@ use crate::server::{PATIENCE_TO_READ, connect};
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Each bar stands for the whole fleet: # is used, o is allocated but idle, - is entitlement that is not in use, ! is usage beyond the \
-entitlement.
+entitlement. BALANCE is the amount times hours by which a pool has fallen behind its entitlement; it is negative for a pool that is ahead.
 
 Examples:
   tidewater pools                       GPUs of every pool
   tidewater pools --resource gpu/H100
   tidewater pools -o wide               every resource")]
 pub struct Args {
-    /// The resource: cpu, memory, gpu or gpu/MODEL [default: gpu if there are any]
+    /// The resource: cpu, memory, disk, gpu or gpu/MODEL [default: gpu if there are any]
     #[arg(long, value_name = "RESOURCE")]
     resource: Option<Resource>,
 }

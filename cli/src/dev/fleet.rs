@@ -56,6 +56,9 @@ pub struct Cluster {
     /// The price of a GPU-hour by model.
     #[serde(default)]
     pub prices: BTreeMap<String, f64>,
+    /// The GPU models that only workloads which name them may use, in the whole fleet.
+    #[serde(default)]
+    pub named_only: Vec<String>,
     /// Groups of identical nodes. Clusters with Kubernetes don't need them.
     #[serde(default)]
     pub nodes: Vec<Nodes>,
@@ -169,6 +172,12 @@ impl Cluster {
             prices,
             separates_jobs: false,
             autoscaling: autoscaling.map(Arc::new),
+            named_only: self
+                .named_only
+                .iter()
+                .map(|model| Sku::parse(model))
+                .collect::<Result<_, _>>()
+                .context("named-only")?,
             features: Default::default(),
             kinds: Default::default(),
         })
@@ -240,6 +249,8 @@ mod tests {
             "{cluster}nodes = [{{ name = \"n\", count = 1, sku = \"H10O\", gpus = 8, cpu = 1, memory = \"1Gi\" }}]"
         ));
         assert!(unknown.contains("did you mean H100?"), "{unknown}");
+        let unknown = bad(&format!("{cluster}named-only = [\"H10O\"]"));
+        assert!(unknown.contains("named-only") && unknown.contains("did you mean H100?"), "{unknown}");
         let twice = bad(&format!("{cluster}nodes = []\n{cluster}nodes = []"));
         assert!(twice.contains("is listed twice"), "{twice}");
         let half =

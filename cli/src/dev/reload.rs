@@ -109,11 +109,23 @@ impl Reloader {
 
 /// Returns the changed fields that are read only at the start.
 fn fixed_changes(before: &Cluster, now: &Cluster) -> impl Iterator<Item = &'static str> {
-    let Cluster { name: _, prices: _, region, zone, frameworks, nodes, node_groups, autoscaling, levels: _ } = now;
+    let Cluster {
+        name: _,
+        prices: _,
+        region,
+        zone,
+        frameworks,
+        named_only,
+        nodes,
+        node_groups,
+        autoscaling,
+        levels: _,
+    } = now;
     let fields = [
         ("region", *region != before.region),
         ("zone", *zone != before.zone),
         ("frameworks", *frameworks != before.frameworks),
+        ("named-only", *named_only != before.named_only),
         ("nodes", *nodes != before.nodes),
         ("node-group", *node_groups != before.node_groups),
         ("autoscaling", *autoscaling != before.autoscaling && !node_groups.is_empty()),

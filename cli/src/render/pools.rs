@@ -14,7 +14,7 @@ const BAR: u128 = 24;
 /// Formats the tree of pools.
 pub fn tree(pools: &[PoolObject], resource: Option<&Resource>, out: &Out) -> String {
     let mut columns = vec!["POOL", "RESOURCE", "BAR", "#RESERVED", "#ENTITLED", "#HELD", "#IDLE", "#PENDING", "#LIMIT"];
-    columns.extend(["#SHARE", "#QUEUED", "#RUNNING"]);
+    columns.extend(["#SHARE", "#QUEUED", "#RUNNING", "#BALANCE"]);
     let mut table = Table::new(&columns);
     for (line, pool) in lines(pools, None, "") {
         let shown = resources(pools, pool, resource, out);
@@ -23,7 +23,18 @@ pub fn tree(pools: &[PoolObject], resource: Option<&Resource>, out: &Out) -> Str
             table.row(row(name, pool, resource, fleet(pools, resource), i == 0));
         }
     }
-    table.text(out) + &raised(pools)
+    table.text(out) + &raised(pools) + &users(pools, out)
+}
+
+/// Formats the balances of users, if any pool has such balances.
+fn users(pools: &[PoolObject], out: &Out) -> String {
+    let mut table = Table::new(&["POOL", "USER", "#BALANCE"]);
+    for pool in pools {
+        for (user, balance) in pool.status.iter().flat_map(|status| &status.user_balances) {
+            table.row(vec![cell(&pool.metadata.name), cell(user), cell(balance)]);
+        }
+    }
+    if table.is_empty() { String::new() } else { format!("\n{}", table.text(out)) }
 }
 
 /// Prints the warnings of pools. Several may have the same one, which is printed once.
@@ -127,6 +138,7 @@ fn row(name: String, pool: &PoolObject, resource: &Resource, fleet: u64, first: 
         cell(part.share.max(1)),
         count(status.queued),
         count(status.running),
+        known(part.balance.as_deref()),
     ]
 }
 

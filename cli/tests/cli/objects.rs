@@ -120,6 +120,7 @@ pub fn waiting() -> Value {
         phase: Phase::Queued,
         summary: "no cluster has enough free capacity for 8 workers on H100".into(),
         waiting: Some(Waiting {
+            details: vec![],
             tasks_ahead: None,
             place: 2,
             of: 5,
@@ -147,6 +148,7 @@ pub fn placed() -> Value {
         summary: "it runs in eu-1".into(),
         waiting: None,
         decision: Some(Decision {
+            turn: None,
             candidates,
             sequence: 41,
             age_ms: 800,

@@ -7,12 +7,13 @@ use super::fake::{Fake, ok, refuse};
 use super::{Ran, run, run_with_input};
 
 fn pool(name: &str, spec: Value, leaf: bool, gpu: [&str; 5]) -> Value {
+    let users = if name == "vision" { json!({"ada": "+3", "bob": "-3"}) } else { json!({}) };
     let [reservation, entitlement, allocated, pending, idle] = gpu;
     json!({"apiVersion": "tidewater.dev/v1", "kind": "ResourcePool", "metadata": {"name": name, "resourceVersion": "7"},
         "spec": spec,
-        "status": {"depth": 1, "leaf": leaf, "queued": 1, "running": 2, "resources": {
+        "status": {"depth": 1, "leaf": leaf, "queued": 1, "running": 2, "userBalances": users, "resources": {
             "gpu": {"reservation": reservation, "limit": "48", "share": 2, "type": "ELASTIC", "entitlement": entitlement,
-                "allocated": allocated, "pending": pending, "idle": idle},
+                "allocated": allocated, "pending": pending, "idle": idle, "balance": leaf.then_some("-12.5")},
             "cpu": {"reservation": "0", "share": 1, "type": "STATIC", "entitlement": "32.5", "allocated": "4", "pending": "0"}}}})
 }
 
@@ -136,7 +137,7 @@ fn apply_rejects_invalid_input_before_sending() {
         ("reservation: 16", "reservation: 99999999999999999999", "is not an amount of gpus"),
         ("share: 2", "share: 0", "share: it is 0: write 1 to 1000000"),
         ("gpu/H100", "gpu/H10O", "did you mean H100?"),
-        ("gpu/H100", "gpus", "\"gpus\" is not a resource: write cpu, memory, gpu or gpu/MODEL"),
+        ("gpu/H100", "gpus", "\"gpus\" is not a resource: write cpu, memory, disk, gpu or gpu/MODEL"),
         ("ELASTIC", "elastic", "\"elastic\" is not one of ELASTIC, STATIC"),
         ("parent: ml", "parnt: ml", "standard input:5:3: spec.parnt: unknown field: did you mean parent?"),
         ("kind: ResourcePool", "kind: Pool", "kind: it is \"Pool\": write ResourcePool or OwnershipRule"),

@@ -9,6 +9,7 @@ use axum::routing::{MethodFilter, on};
 use protocol::access::Role::{self, Admin, Operator, Submitter, Viewer};
 
 use self::Needs::{Everywhere, InNamespace, Nothing, SignIn, Somewhere};
+use crate::config::pools;
 use crate::fleet::{nodes, relay};
 use crate::operations::{retention, revocations, upgrade, upkeep};
 use crate::sign_in::{audit, identity, tokens, web};
@@ -205,6 +206,12 @@ fn of_fleet(routes: Routes) -> Routes {
             ("unquarantine", "nodes"),
             Everywhere(Operator),
             quarantines::lift,
+        )
+        .on(
+            "POST …/resourcepools/{name}/reset-balance",
+            ("reset-balance", "resourcepools"),
+            Everywhere(Admin),
+            pools::reset_balance,
         )
 }
 

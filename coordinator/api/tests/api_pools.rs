@@ -201,3 +201,35 @@ async fn schema_describes_min_run_time_and_fair_share() {
     let schema = api.get("/openapi/v3/apis/tidewater.dev/v1").await.body;
     assert!(schema.contains("minRunTime") && schema.contains("fairShare"));
 }
+
+#[tokio::test]
+async fn delays_half_lives_and_disk_have_limits() {
+    let core = Core::start();
+    core.handle.propose(engine::Command::RaiseLevel { to: engine::Level::LATEST }).await.unwrap();
+    let api = serve(&core, Settings::default()).await;
+    let post = async |spec: Value| api.ask("POST", POOLS, &[JSON], &pool("ads", spec)).await;
+    for (spec, remedy) in [
+        (json!({"reclaimAfter": "24h 1s"}), "at most 1day"),
+        (json!({"balanceHalfLife": "59s"}), "write 1m to"),
+        (json!({"balanceHalfLife": "367d"}), "write 1m to"),
+        (json!({"resources": {"disk": {"reservation": "1Ti"}}}), "write only its limit"),
+    ] {
+        let message = post(spec).await.failure(422, "Invalid");
+        assert!(message.contains(remedy), "{message}");
+    }
+    let made =
+        post(json!({"reclaimAfter": "24h", "balanceHalfLife": "366d", "resources": {"disk": {"limit": "1Ti"}}})).await;
+    assert_eq!(made.json()["status"]["resources"]["disk"]["limit"], "1024Gi", "{}", made.body);
+}
+
+#[tokio::test]
+async fn balance_is_shown_and_can_be_reset() {
+    let core = Core::start();
+    core.handle.propose(engine::Command::RaiseLevel { to: engine::Level::LATEST }).await.unwrap();
+    let api = serve(&core, Settings::default()).await;
+    let made = api.ask("POST", POOLS, &[JSON], &pool("ads", gpu(4, 6))).await.json();
+    assert_eq!(made["status"]["resources"]["gpu"]["balance"], "0");
+    assert_eq!(api.ask("POST", &format!("{POOLS}/ads/reset-balance"), &[], "").await.code, 200);
+    let message = api.ask("POST", &format!("{POOLS}/adds/reset-balance"), &[], "").await.failure(404, "NotFound");
+    assert!(message.contains("there is no pool adds"), "{message}");
+}

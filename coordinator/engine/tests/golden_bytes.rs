@@ -77,6 +77,7 @@ fn decision() -> Decision {
         bypassed: holders,
         despite: None,
         omitted: None,
+        turn: None,
     }
 }
 
@@ -123,6 +124,7 @@ fn commands() -> Vec<(&'static str, Command)> {
         victims: vec![Victim { key: key("c"), uid: uid("c"), attempt }],
         shrinks: vec![shrink],
         moves: true,
+        basis: Default::default(),
         fleet: Amounts([(Resource::Gpu, 8000)].into()),
         clusters: [cluster("eu-1")].into(),
         entitlements: None,
@@ -308,6 +310,7 @@ fn resized_attempt_encoding_is_stable() {
             victims: vec![],
             shrinks: vec![Shrink { key: key("a"), uid: uid("a"), attempt, members: vec![place(1)] }],
             moves: false,
+            basis: Default::default(),
             fleet: Amounts([(Resource::Gpu, 8000)].into()),
             clusters: [cluster("eu-1")].into(),
             entitlements: None,

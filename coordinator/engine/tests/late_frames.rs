@@ -73,6 +73,14 @@ fn check_after_end(cluster: &OneCluster) -> Result<(), TestCaseError> {
     let (timely, late) = (cluster.clone().plan(), cluster.clone().plan_before_next_frame());
     let lacks_quota = |waiting: &Waiting| waiting.place == 1 && matches!(waiting.cause, WaitCause::Quota(_));
     for (gang, _) in cluster.memory.reserved() {
+        let pool_of = |uid| cluster.state.workload_by_uid(uid).map(|workload| &workload.pool);
+        // The freed GPUs may go to others of its pool, if it would lose its work there.
+        if timely.bindings.iter().any(|binding| binding.uid != gang && pool_of(binding.uid) == pool_of(gang)) {
+            prop_assert!(
+                !late.waiting.get(&gang).is_some_and(lacks_quota) || timely.waiting.get(&gang).is_some_and(lacks_quota)
+            );
+            continue;
+        }
         let (timely, late) = (timely.waiting.get(&gang), late.waiting.get(&gang));
         prop_assert_eq!(late.is_some_and(lacks_quota), timely.is_some_and(lacks_quota), "{:?}", late);
     }

@@ -81,6 +81,7 @@ impl World {
             ),
             separates_jobs: false,
             autoscaling: None,
+            named_only: Default::default(),
             features: Default::default(),
             kinds: Default::default(),
         };

@@ -74,6 +74,7 @@ fn joined(fleet: &Fleet) -> State {
             prices: vec![],
             separates_jobs: false,
             autoscaling: None,
+            named_only: Default::default(),
             features: Default::default(),
             kinds: Default::default(),
         };

@@ -72,11 +72,23 @@ fn backfilled_job_is_preempted_for_queue_head() {
     // its grace period and then starts again.
     let all = [(0, "p", 1, 100), (10, "p", 2, 50), (20, "p", 1, 300)];
     let long = Trace::new(nodes(&[("a", 1)], 2), jobs(&all)).unwrap();
-    for declared in [false, true] {
-        let done = waits_and_ends(&long, Name::Tidewater, declared);
-        assert_eq!(done[..2], [(0, 100 * S), (100 * S, 160 * S)]);
-        assert_eq!(done[2].1, 460 * S);
-    }
+    let done = waits_and_ends(&long, Name::Tidewater, false);
+    assert_eq!(done[..2], [(0, 100 * S), (100 * S, 160 * S)]);
+    assert_eq!(done[2].1, 460 * S);
+    let lost = long.run(Name::Tidewater, Terms::default(), 0, |_| {}).unwrap().lost_by_reason;
+    assert_eq!(Vec::from_iter(lost.into_keys()), ["backfill"]);
+    // If the run times are known, it does not start in vain.
+    let done = waits_and_ends(&long, Name::Tidewater, true);
+    assert_eq!(done, [(0, 100 * S), (90 * S, 150 * S), (130 * S, 450 * S)]);
+}
+
+#[test]
+fn jobs_without_checkpoints_all_finish() {
+    let all = [(0, "p", 2, 100_000), (10, "q", 2, 100_000)];
+    let trace = Trace::new(nodes(&[("a", 1)], 2), jobs(&all)).unwrap().reserving(0).without_checkpoints();
+    let summary = Summary::of(&trace, &trace.run(Name::Tidewater, Terms::default(), 0, |_| {}).unwrap());
+    assert_eq!(summary.unfinished_jobs, 0);
+    assert!(summary.lost_by_reason["turn"] > 16.0, "{summary:?}");
 }
 
 #[test]

@@ -68,6 +68,7 @@ pub(super) fn planned(command: &Command) -> Option<PlannedCommand> {
         | Command::LabelCluster { .. }
         | Command::SetRetention { .. }
         | Command::LiftQuarantine { .. }
+        | Command::ResetBalances { .. }
         | Command::Delete { .. }
         | Command::Forget { .. }
         | Command::SetPool { .. }

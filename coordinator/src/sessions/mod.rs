@@ -83,7 +83,10 @@ impl Hello {
 
     /// Returns the cluster's description, as far as the log can hold it at a feature level.
     fn info_at(&self, level: Level) -> ClusterInfo {
-        let info = self.info.clone();
+        let mut info = self.info.clone();
+        if level < Level(8) {
+            info.named_only.clear();
+        }
         if level >= Level(7) {
             return info;
         }
@@ -479,7 +482,14 @@ impl Session {
             .hello
             .as_ref()
             .map(|hello| if state.level < Level(7) { Default::default() } else { hello.info.features });
-        self.joined && recorded.zip(announced).is_some_and(|(recorded, announced)| recorded != announced)
+        let lacks_models = state.level >= Level(8)
+            && self
+                .hello
+                .as_ref()
+                .zip(state.clusters.get(&self.cluster))
+                .is_some_and(|(hello, cluster)| hello.info.named_only != cluster.info.named_only);
+        self.joined
+            && (lacks_models || recorded.zip(announced).is_some_and(|(recorded, announced)| recorded != announced))
     }
 
     /// Resets the session to the state before the join: no commands are sent until the next one.

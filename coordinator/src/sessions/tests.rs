@@ -25,6 +25,7 @@ fn info(name: &ClusterName) -> ClusterInfo {
         prices: vec![],
         separates_jobs: false,
         autoscaling: None,
+        named_only: Default::default(),
         features: Default::default(),
         kinds: Default::default(),
     }
@@ -511,6 +512,7 @@ fn features_are_recorded_once_the_level_allows_it() {
     if let AgentMessage::Hello { cluster, .. } = &mut announcement {
         cluster.features = Features::OF_KUBERNETES;
         cluster.kinds.insert("v1/pods".into());
+        cluster.named_only.insert(protocol::sku::Sku::from_driver("B200"));
     }
     let (mut sessions, mut state) = (opened(), state());
     sessions.begin_term(Term(3), MonotonicMs(0));
@@ -530,4 +532,9 @@ fn features_are_recorded_once_the_level_allows_it() {
     sessions.committed(MonotonicMs(3), &again, vec![]);
     assert_eq!(state.clusters[&cluster()].info.features, Features::OF_KUBERNETES);
     assert_eq!(sessions.tick(&state, MonotonicMs(4)), vec![]);
+    state.level = Level(8);
+    assert_eq!(
+        sessions.tick(&state, MonotonicMs(5)),
+        vec![SessionAction::Send(SESSION, CoordinatorMessage::HelloWanted)]
+    );
 }

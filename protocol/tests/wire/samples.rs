@@ -265,6 +265,7 @@ pub fn agent_messages() -> Vec<(&'static str, AgentMessage)> {
             prices: vec![Price { sku: sku(), milli_per_gpu_hour: 2_500 }],
             separates_jobs: false,
             autoscaling: None,
+            named_only: Default::default(),
             features: Default::default(),
             kinds: Default::default(),
         },

@@ -23,7 +23,7 @@ pub struct Position {
 /// A position for each member, by the name before its lines. A log that is not merged has one member without a name.
 pub type Positions = BTreeMap<String, Position>;
 
-/// What an agent may leave out of a log. It may also send more, so the reader selects the exact lines.
+/// The parts of a log that an agent may leave out. It may also send more, so the reader selects the exact lines.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, Record)]
 #[serde(rename_all = "camelCase")]
 pub struct LogHints {

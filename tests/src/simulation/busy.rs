@@ -78,6 +78,8 @@ fn gpu_job(pool: &str, random: &mut Random) -> WorkloadSpec {
         priority: random.chance(250).into(),
         preemptible: (gpus > 1 || random.chance(850)).into(),
         grace_period: Some(Span(random.between(1, 3) * 1_000)),
+        // Only jobs that save often are promised every idle GPU.
+        checkpoint_interval: Some(Span(1_000)),
         ..kind(group(count, gpus))
     }
 }

@@ -111,6 +111,7 @@ fn config(place: usize, scenario: Scenario, random: &mut Random) -> AgentConfig 
         prices: vec![],
         separates_jobs: false,
         autoscaling: None,
+        named_only: Default::default(),
         features: Features { arrays: has_tasks, run_policy: has_tasks, ..Features::default() },
         kinds: Default::default(),
     };

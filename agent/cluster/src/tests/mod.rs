@@ -124,6 +124,7 @@ pub fn config() -> AgentConfig {
         prices: vec![],
         separates_jobs: false,
         autoscaling: None,
+        named_only: Default::default(),
         features: Default::default(),
         kinds: Default::default(),
     };

@@ -45,7 +45,13 @@ pub(super) fn run(
             out.print(&format!("{figures}\n"))
         });
     }
-    out.print(&table(&trace, &results).text(out))
+    out.print(&(table(&trace, &results).text(out) + &results.iter().filter_map(losses).collect::<String>()))
+}
+
+/// Returns a line with the work that a policy has lost for each reason, if it has lost any.
+fn losses((name, outcome): &LabeledOutcome) -> Option<String> {
+    let parts = Vec::from_iter(outcome.lost_by_reason.iter().map(|(reason, hours)| format!("{reason} {hours:.1}")));
+    (!parts.is_empty()).then(|| format!("GPU-hours that {name} lost, by reason: {}\n", parts.join(", ")))
 }
 
 /// Returns the settings for a policy. Baselines have none.

@@ -8,7 +8,7 @@ mod definitions;
 mod object;
 mod ownership;
 mod pool_summaries;
-mod pools;
+pub(crate) mod pools;
 pub(crate) mod watch;
 
 use object::object_fields;

@@ -2,22 +2,29 @@
 
 use std::collections::BTreeSet;
 
+use axum::Json;
+use axum::extract::Path;
 use engine::State;
 use engine::access::Target;
 use engine::commands::{Command, DeletionTarget, Expect, Refusal};
 use engine::overcommit::{Overcommitment, reservations};
 use engine::plan::PoolSummary;
+use engine::state::Tenant;
 use engine::state::pools::Pools;
 use protocol::access::Role;
-use protocol::api::Metadata;
+use protocol::api::{Metadata, Status};
 use protocol::ids::{LogIndex, PoolName};
 use protocol::pool::objects::{POOL_KIND, PoolObject, PoolPart, PoolStatus, Raised};
 use protocol::pool::{PoolSpec, Resource};
 use protocol::workload::SpecError;
 
 use super::{ConfigObject, ConfigView, Stored, object_fields};
-use crate::format;
+use crate::dry_run::DryRun;
+use crate::errors::ApiError;
 use crate::routes::Needs;
+use crate::sign_in::Session;
+use crate::workloads::{ignore_state, submit};
+use crate::{Api, format};
 
 impl ConfigObject for PoolObject {
     const KIND: &'static str = POOL_KIND;
@@ -93,6 +100,7 @@ fn status(view: &ConfigView<'_>, name: &PoolName, spec: &PoolSpec, summary: &Poo
             allocated: resource.show(summary.held.of(resource)),
             pending: resource.show(summary.pending.of(resource)),
             idle: Some(summary.idle.of(resource)).filter(|idle| *idle > 0).map(|idle| resource.show(idle)),
+            balance: summary.balances.get(resource).map(|balance| hours(resource, *balance)),
         }
     };
     PoolStatus {
@@ -102,7 +110,52 @@ fn status(view: &ConfigView<'_>, name: &PoolName, spec: &PoolSpec, summary: &Poo
         running: summary.running,
         resources: resources.into_iter().map(|resource| (resource.clone(), usage(resource))).collect(),
         warnings: warnings(view, spec),
+        user_balances: user_balances(summary, view.session).collect(),
     }
+}
+
+/// Formats a balance as an amount times hours, with its sign.
+pub(crate) fn hours(resource: &Resource, balance: i128) -> String {
+    const HOUR_MS: u128 = 3_600_000;
+    let step = if *resource == Resource::Memory { 1_024 } else { 100 };
+    let amount = (balance.unsigned_abs() / HOUR_MS + step / 2) / step * step;
+    let sign = if amount == 0 {
+        ""
+    } else if balance < 0 {
+        "-"
+    } else {
+        "+"
+    };
+    format!("{sign}{}", resource.show(u64::try_from(amount).unwrap_or(u64::MAX)))
+}
+
+/// Returns the names and balances of a pool's users. A caller who may not see all workloads gets only their own.
+pub(crate) fn user_balances(
+    summary: &PoolSummary,
+    session: Option<&Session>,
+) -> impl Iterator<Item = (String, String)> {
+    let only =
+        session.filter(|session| !session.sees_all).map(|session| Tenant::User(session.caller.account().to_owned()));
+    let visible = summary.user_balances.iter().filter(move |(user, _)| only.as_ref().is_none_or(|own| own == *user));
+    visible.map(|(user, balance)| {
+        let name = match user {
+            Tenant::User(account) => account.clone(),
+            Tenant::Namespace(namespace) => namespace.to_string(),
+        };
+        (name, hours(&Resource::Gpu, *balance))
+    })
+}
+
+/// `POST …/resourcepools/{name}/reset-balance`: forgets the past use of a pool, of those below it, and of their users.
+pub(crate) async fn reset_balance(
+    api: Api,
+    Path(name): Path<String>,
+    dry_run: DryRun,
+) -> Result<Json<Status>, ApiError> {
+    let pool = PoolName::new(name)?;
+    let message = format!("the balances of pool {pool} are reset");
+    submit(&api, dry_run, &Command::ResetBalances { pool }, ignore_state).await?;
+    Ok(Json(Status::success(dry_run.annotate(message))))
 }
 
 fn warnings(view: &ConfigView<'_>, spec: &PoolSpec) -> Vec<String> {

@@ -133,7 +133,8 @@ fn route_of_resource<'a>(api: &'a Api, kinds: &[&Kind], attributes: &Attributes)
         (
             "create",
             resource,
-            action @ ("cancel" | "forget" | "resume" | "cordon" | "uncordon" | "drain" | "unquarantine"),
+            action @ ("cancel" | "forget" | "resume" | "cordon" | "uncordon" | "drain" | "unquarantine"
+            | "reset-balance"),
         ) => find(api, action, resource),
         ("get", "workloads", action @ ("explain" | "forecast")) => find(api, action, "workloads"),
         ("create", "workloads", "dashboard") => find(api, "open", "dashboards"),

@@ -14,17 +14,18 @@ use protocol::resources::Gpus;
 
 use super::forms::{self, amount};
 use super::frame;
+use crate::config::pools::{hours, user_balances};
 use crate::past::budgets;
+use crate::sign_in::Session;
 use crate::{Api, format};
 
 pub async fn get(api: Api) -> Response {
     let tenant = api.tenant();
-    let content =
-        move |view: &View<'_>| html! { (tree(view)) (budget_table(&budgets::visible(view, tenant.as_deref()))) };
+    let content = move |view: &View<'_>| html! { (tree(view, tenant.as_deref())) (budget_table(&budgets::visible(view, tenant.as_deref()))) };
     frame::view(&api, ("Pools", "/ui/pools"), &html! {}, api.read_aside(Consistency::Stale, content).await)
 }
 
-fn tree(view: &View<'_>) -> Markup {
+fn tree(view: &View<'_>, tenant: Option<&Session>) -> Markup {
     let summaries = plan::pools(view.state, view.capacity, view.now);
     let mut children: BTreeMap<Option<&PoolName>, Vec<_>> = BTreeMap::new();
     for (name, spec) in view.state.pools.all().into_iter().rev() {
@@ -45,13 +46,27 @@ fn tree(view: &View<'_>) -> Markup {
         "#Held",
         "#Idle",
         "#Waiting",
+        "#Balance",
         "#Running",
         "#Queued",
         "Usage",
     ];
     html! {
-        p.lead { "Amounts are GPUs, and include the pools below. Running and Queued count workloads." }
+        p.lead { "Amounts are GPUs, and include the pools below. Running and Queued count workloads. "
+            "A balance is the GPU-hours by which a pool has fallen behind its entitlement." }
         section { (forms::table("Pools", &headers, &html! { @for row in rows { (row) } })) }
+        (user_table(&summaries, tenant))
+    }
+}
+
+fn user_table(summaries: &BTreeMap<PoolName, PoolSummary>, tenant: Option<&Session>) -> Markup {
+    let all = summaries.iter().flat_map(|(pool, summary)| user_balances(summary, tenant).map(move |user| (pool, user)));
+    let all = Vec::from_iter(all);
+    let rows = html! { @for (pool, (user, balance)) in &all { tr { td.nowrap { (pool) } td { (user) } td.num { (balance) } } } };
+    html! {
+        @if !all.is_empty() {
+            section { h2 { "Balances of users" } (forms::table("Balances of users", &["Pool", "User", "#Balance"], &rows)) }
+        }
     }
 }
 
@@ -69,6 +84,7 @@ fn row(name: &PoolName, spec: &PoolSpec, depth: usize, summary: &PoolSummary) ->
             // Without measurements, 0 would be a guess.
             td.num { @if gpus(&summary.idle).0 > 0 { (gpus(&summary.idle)) } @else { "–" } }
             td.num { (gpus(&summary.pending)) }
+            td.num { (summary.balances.get(&Resource::Gpu).map_or("–".into(), |balance| hours(&Resource::Gpu, *balance))) }
             td.num { (format::number(summary.running)) }
             td.num { (format::number(summary.queued)) }
             td.nowrap { a href={ "/ui/usage?by=user&pool=" (name) } aria-label={ "Usage of " (name) } { "by user" } }

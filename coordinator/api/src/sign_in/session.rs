@@ -26,7 +26,7 @@ pub struct Session {
     /// The user's rights.
     pub rights: Rights,
     pub(super) gate: Arc<Gate>,
-    pub(super) sees_all: bool,
+    pub(crate) sees_all: bool,
     hub_scope: Option<HubScope>,
     pub(super) expires: u64,
     pub(super) id_token: Option<String>,

@@ -334,6 +334,7 @@ pub fn info(name: &str, region: &str, skus: &[&str]) -> ClusterInfo {
         prices: skus.iter().map(|s| Price { sku: Sku::parse(s).unwrap(), milli_per_gpu_hour: 3000 }).collect(),
         separates_jobs: false,
         autoscaling: None,
+        named_only: Default::default(),
         features: Default::default(),
         kinds: Default::default(),
     }

@@ -141,6 +141,7 @@ fn expected(route: &Route) -> (&'static str, Object) {
         ("POST" | "PUT" | "PATCH" | "DELETE", "…/ownershiprules") => ("admin", Object::WholeNamespace),
         ("GET", "…/accessbindings") if !path.ends_with("{name}") => ("admin", Object::Shared),
         ("GET" | "POST" | "PUT" | "PATCH" | "DELETE", "…/accessbindings") => ("admin", Object::Workload),
+        ("POST", "…/resourcepools/{name}/reset-balance") => ("admin", Object::Everything),
         ("GET", "/backup" | "/audit") | ("POST", "/upgrade" | "/revocations") | ("DELETE", "/auth/tokens") => {
             ("admin", Object::Everything)
         }

@@ -1,4 +1,4 @@
-//! A pool's admin can shorten its minimum run time, but not lengthen it.
+//! A pool's admin can shorten its minimum run time, but not lengthen it, nor set what else works against other pools.
 
 use serde_json::{Value, json};
 
@@ -23,6 +23,15 @@ async fn pool_admin_cannot_introduce_one() {
     for child in ["research", "new"] {
         assert_eq!(put(&site, &ada, child, json!({"parent": "ml", "minRunTime": "1m"})).await, 403);
         assert_eq!(put(&site, &ada, child, json!({"parent": "ml", "order": "fairShare"})).await, 200);
+    }
+}
+
+#[tokio::test]
+async fn pool_admin_cannot_set_delay_or_half_life() {
+    let (site, ada) = site().await;
+    for spec in [json!({"reclaimAfter": "1s"}), json!({"balanceHalfLife": "1m"})] {
+        assert_eq!(put(&site, &ada, "ml", spec.clone()).await, 403);
+        assert_eq!(put(&site, &site.root, "ml", spec).await, 200);
     }
 }
 

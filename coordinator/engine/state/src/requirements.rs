@@ -11,7 +11,8 @@ use protocol::control::ClusterInfo;
 use protocol::data::DataSpec;
 use protocol::ids::{ClusterName, DataName};
 use protocol::resources::DataSize;
-use protocol::workload::{COMPUTE_DOMAIN_API, Framework, WorkloadSpec};
+use protocol::sku::Sku;
+use protocol::workload::{COMPUTE_DOMAIN_API, Framework, GroupNeed, WorkloadSpec};
 
 use crate::state::reasons::{Copies, Obstacle, WaitCause};
 use crate::state::{State, Workload};
@@ -149,6 +150,16 @@ pub fn unmet_requirement(
 }
 
 impl State {
+    /// Returns true if only workloads that name this GPU model may use it.
+    pub fn is_named_only(&self, model: &Sku) -> bool {
+        self.clusters.values().any(|cluster| cluster.info.named_only.contains(model))
+    }
+
+    /// Returns true if a group may use a GPU model.
+    pub fn accepts(&self, need: &GroupNeed, model: &Sku) -> bool {
+        need.accepts(model) && !(need.skus.is_empty() && self.is_named_only(model))
+    }
+
     /// Returns whether a cluster has all data that a workload requires, and the files that it wrote.
     pub fn has_data(&self, workload: &Workload, cluster: &ClusterName) -> bool {
         let has_all = |info: &ClusterInfo| {

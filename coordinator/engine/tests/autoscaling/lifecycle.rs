@@ -179,12 +179,12 @@ fn only_repeated_failures_buy_other_nodes() {
     world.deliver("east", "gpu", 2);
     world.submit("other", (1, 8));
     world.submit("job", (1, 8));
-    for expected in [vec![], vec!["east/gpu 2"]] {
+    for (place, expected) in [(Some("east"), vec![]), (None, vec!["east/gpu 2"])] {
         world.plan_after(MINUTE);
         let class = protocol::errors::FailureClass::Infrastructure;
         world.report("job", AttemptState::Failed { class, message: "lost".into(), exit_code: None });
         world.plan_after(50_000);
-        assert_eq!(world.cluster_of("job"), None);
+        assert_eq!(world.cluster_of("job"), place);
         assert_eq!(world.ordered(), expected);
     }
 }

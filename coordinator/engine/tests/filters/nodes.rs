@@ -3,7 +3,10 @@
 use protocol::kubernetes::ObjectKind::{PersistentVolumeClaim, RuntimeClass};
 use protocol::kubernetes::{ATTACHABLE_VOLUMES, EFA, HostPort, LabelRequirement, NodeTraits, Taint};
 
+use engine::commands::{Command, Expect};
+
 use super::*;
+use crate::support::{script, uid};
 
 #[test]
 fn gang_waits_for_enough_labeled_nodes() {
@@ -148,4 +151,20 @@ fn shared_claim_admits_at_most_256_pods() {
     assert_ne!(world.place("full", job("x", 256, 1, fields.clone())), "");
     world.submit("excess", job("x", 1, 1, fields));
     world.assert_waits("excess", "whose limit of users (256) is reached");
+}
+
+#[test]
+fn pool_limits_local_disk() {
+    let mut world = World::new(&["a-1"]);
+    let spec = Box::new(script::pool_of(&["disk=-/300Gi"]));
+    world.0.apply(Command::SetPool { name: script::pool("default"), spec, expect: Expect::Any }).unwrap();
+    world.offer("a-1", "ephemeral-storage", 1 << 40, 0);
+    let disk = json!({"limits": {"ephemeral-storage": "100Gi"}});
+    assert_eq!(world.place("first", job("x", 2, 1, disk.clone())), "a-1 a-1");
+    world.submit("second", job("x", 2, 1, disk));
+    let waiting = world.0.plan().waiting[&uid("second")].to_string();
+    assert!(waiting.contains("limited to 300Gi disk and uses 200Gi"), "{waiting}");
+    assert_eq!(world.place("diskless", job("x", 1, 1, json!({}))), "a-1");
+    world.end("first");
+    assert_eq!(world.planned("second"), "a-1 a-1");
 }

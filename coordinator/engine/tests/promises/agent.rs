@@ -6,10 +6,12 @@ use engine::State;
 use engine::capacity::{ClusterCapacity, NodeCapacity};
 use engine::state::{Attempt, Workload};
 use protocol::control::{AttemptReport, AttemptState, GroupPlacement, Resized};
+use protocol::errors::FailureClass;
 use protocol::ids::{AttemptId, ClusterName, CommandNumber, NodeName, Uid, UnixMs};
 use protocol::placement::{add, beyond};
 use protocol::resources::Resources;
 
+use super::oracle::unsaved_part;
 use crate::support::frame;
 
 /// The delays between the parts of the system.
@@ -38,6 +40,15 @@ struct Process {
     revision: u64,
     resized_by: CommandNumber,
     has_ended: bool,
+    /// Its members are held until the leader knows of the failure.
+    is_evicted: bool,
+}
+
+impl Program {
+    /// Returns the program of a job's next or live attempt, which continues from the last checkpoint.
+    pub fn resumed(self, workload: &Workload) -> Self {
+        Self { runs_ms: self.runs_ms.map(|ms| unsaved_part(workload, ms)), ..self }
+    }
 }
 
 impl Process {
@@ -49,6 +60,11 @@ impl Process {
     fn advance(&mut self, attempt: &Attempt, program: Program, now_ms: u64) -> Option<(AttemptState, Option<Resized>)> {
         if self.has_ended {
             return None;
+        }
+        if self.is_evicted {
+            self.has_ended = true;
+            let class = FailureClass::Infrastructure;
+            return Some((AttemptState::Failed { class, message: "a pod was evicted".into(), exit_code: None }, None));
         }
         let has_exited = |since: UnixMs| now_ms >= since.0 + program.exits_ms;
         let is_stopped = attempt.stopping.as_ref().is_some_and(|stopping| has_exited(stopping.at));
@@ -111,15 +127,38 @@ impl Agent {
         let sent = self.reports.len();
         for workload in state.workloads() {
             if let Some(attempt) = workload.live_attempt().filter(|attempt| attempt.cluster == self.cluster) {
-                self.advance_attempt(workload, attempt, programs[&workload.uid], now_ms);
+                self.advance_attempt(workload, attempt, programs[&workload.uid].resumed(workload), now_ms);
             }
         }
+        let is_live = |id: &AttemptId| {
+            state
+                .workload_by_uid(id.workload)
+                .and_then(Workload::live_attempt)
+                .is_some_and(|live| live.number == id.number)
+        };
+        let released = self.processes.extract_if(.., |id, process| process.is_evicted && !is_live(id)).count();
         let watermark = state.clusters[&self.cluster].last_command;
-        if self.reports.len() > sent || watermark > self.watermark {
+        if self.reports.len() > sent || released > 0 || watermark > self.watermark {
             self.watermark = watermark;
             self.sequence += 1;
             let frame = ClusterCapacity { sequence: self.sequence, watermark, ..frame(self.measure()) };
             self.frames.push_back((now_ms + self.lags.frame_ms, frame));
+        }
+    }
+
+    /// Ends an attempt by an infrastructure failure, if it runs here.
+    pub fn evict(&mut self, attempt: AttemptId) {
+        if let Some(process) = self.processes.get_mut(&attempt).filter(|process| !process.has_ended) {
+            process.is_evicted = true;
+        }
+    }
+
+    /// Removes a node, and ends the attempts on it.
+    pub fn lose(&mut self, node: &NodeName) {
+        self.nodes.retain(|other| other.name != *node);
+        for process in self.processes.values_mut() {
+            let is_hit = process.holds().flat_map(|group| &group.nodes).any(|share| share.node == *node);
+            process.is_evicted |= is_hit;
         }
     }
 

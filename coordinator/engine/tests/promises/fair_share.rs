@@ -54,3 +54,23 @@ fn priority_goes_before_fair_share() {
     world.run(10_000);
     world.assert_running("other", 0);
 }
+
+#[test]
+fn position_follows_the_users() {
+    let mut world = behind_a_sweep("fairShare", "1x1");
+    world.submit("other", "pool=lab user=other w=1x8");
+    assert_eq!(world.waiting()[&crate::support::uid("other")].place, 1);
+}
+
+#[test]
+fn past_use_counts() {
+    let mut world = World::new(&["1xH100"], DELAY_MS, LAGS[1]);
+    world.pool("lab", "order=fairShare");
+    world.submit("long", "pool=lab user=first w=1x8 runs=18000000");
+    world.run(1_000);
+    world.submit_many("first", 3, "pool=lab user=first w=1x8 runs=3600000");
+    world.submit_many("second", 3, "pool=lab user=second w=1x8 runs=3600000");
+    world.run_long(27_000_000);
+    world.assert_running("second2", 1);
+    assert!(world.workload("first0").attempts.is_empty(), "{}", world.story());
+}

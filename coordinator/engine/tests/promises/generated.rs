@@ -1,4 +1,4 @@
-//! Random fleets, pool trees and jobs, with constant churn. `PROPTEST_CASES` sets the number of histories.
+//! Random fleets, pool trees, jobs and evictions, with constant churn. `PROPTEST_CASES` sets the number of histories.
 
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
@@ -34,6 +34,7 @@ enum Event {
     /// Many distinct jobs without GPUs, of which few fit at a time.
     Sweep(&'static str),
     Cancel(Index),
+    Evict(Index),
 }
 
 #[derive(Debug, Clone)]
@@ -100,6 +101,7 @@ fn history() -> impl Strategy<Value = History> {
         80 => (select(&[1, 1, 1, 2, 3, 8][..]), job()).prop_map(|(copies, job)| Event::Submit { copies, job }),
         1 => select(&LEAVES[..]).prop_map(Event::Sweep),
         12 => any::<Index>().prop_map(Event::Cancel),
+        10 => any::<Index>().prop_map(Event::Evict),
     ];
     let lags = (select(&[0, 200, 700][..]), select(&[0, 100, 500][..]), select(&[0, 100, 200][..]));
     (
@@ -204,7 +206,8 @@ impl History {
                     jobs += SWEEP;
                 }
                 Event::Cancel(job) if jobs > 0 => world.cancel(&format!("j{}", job.index(jobs))),
-                Event::Cancel(_) => {}
+                Event::Evict(job) if jobs > 0 => world.evict(&format!("j{}", job.index(jobs))),
+                Event::Cancel(_) | Event::Evict(_) => {}
             }
             self.pass(&mut world, *tenths);
         }
@@ -253,6 +256,7 @@ fn histories_put_every_promise_to_the_test() {
         (Trial::Moved, 3),
         (Trial::MinRunTime, 15),
         (Trial::StaticReservation, 40),
+        (Trial::Recovered, 10),
     ];
     for (trial, minimum) in minimums {
         assert!(coverage.get(&trial) >= Some(&minimum), "too few of {trial:?}");

@@ -6,14 +6,19 @@ mod agent;
 mod cases;
 mod explanations;
 mod fair_share;
+mod forecasts;
 mod generated;
 mod handover;
 mod moves;
 mod oracle;
 #[cfg(feature = "planted")]
 mod planted;
+mod recovery;
+mod reservations;
 mod sizes;
 mod story;
+mod turns;
+mod victims;
 mod world;
 
 use crate::support::reference_division;

@@ -7,6 +7,7 @@ use engine::capacity::{Capacity, NodeCapacity};
 use engine::commands::{Binding, Command, Expect};
 use engine::plan::{PlanCache, PlanLimits, PlannerMemory, explain, plan_again, plan_on};
 use engine::reasons::{Decision, Explanation, Waiting};
+use engine::state::Workload;
 use engine::{Level, State};
 use protocol::control::{ClusterInfo, GroupPlacement, NodeShare, Price};
 use protocol::ids::*;
@@ -20,6 +21,8 @@ const TICK_MS: u64 = 100;
 /// The coordinator's time between plans while nothing changes, and its limit on the bindings of one plan.
 const IDLE_MS: u64 = 1_000;
 const MAX_BINDINGS: usize = 2_048;
+/// The time after a change in which [`World::run_long`] skips nothing.
+const SETTLING_MS: u64 = 8_000;
 /// The number of events that a failure shows.
 const STORY_LINES: usize = 400;
 
@@ -38,6 +41,8 @@ pub struct World {
     pub violation: Option<Violation>,
     /// The number of attempts that were preempted or shrunk.
     pub victims: usize,
+    /// When each job was first bound.
+    pub started_ms: BTreeMap<Uid, u64>,
 
     agents: Vec<Agent>,
     programs: BTreeMap<Uid, Program>,
@@ -49,6 +54,7 @@ pub struct World {
     /// The commands of the last plan, until they are applied.
     proposed: Option<Vec<Command>>,
     has_changed: bool,
+    changed_ms: u64,
     observed: LogIndex,
     story: Vec<String>,
 }
@@ -87,6 +93,7 @@ impl World {
             oracle: Oracle::new(fleet, reclaim_after_ms),
             violation: None,
             victims: 0,
+            started_ms: BTreeMap::new(),
 
             agents,
             programs: BTreeMap::new(),
@@ -97,6 +104,7 @@ impl World {
             planned_ms: 0,
             proposed: None,
             has_changed: true,
+            changed_ms: 0,
             observed: LogIndex(0),
             story: vec![],
         };
@@ -182,6 +190,58 @@ impl World {
     pub fn cancel(&mut self, name: &str) {
         self.tell(format!("cancel {name}"));
         self.apply(Command::Cancel { key: key(name) });
+    }
+
+    /// Ends a job's attempt through no fault of its own, if it has one.
+    pub fn evict(&mut self, name: &str) {
+        self.tell(format!("evict {name}"));
+        let workload = self.workload(name);
+        if let Some(attempt) = workload.live_attempt().map(|attempt| workload.attempt_id(attempt.number)) {
+            self.agents.iter_mut().for_each(|agent| agent.evict(attempt));
+        }
+    }
+
+    /// Removes a node of the first cluster, which must be in use.
+    pub fn lose_node(&mut self, node: &NodeName) {
+        self.tell(format!("lose {node}"));
+        self.agents[0].lose(node);
+        self.oracle.lose(&cluster("c0"), node);
+    }
+
+    pub fn workload(&self, name: &str) -> &Workload {
+        self.state.workload_by_uid(uid(name)).unwrap()
+    }
+
+    /// Runs like [`Self::run`], but skips quiet times. The planner then gets only the plans that it asks for.
+    pub fn run_long(&mut self, ms: u64) {
+        let until_ms = self.now_ms + ms;
+        while self.now_ms < until_ms && self.violation.is_none() {
+            if self.proposed.is_none() && self.now_ms > self.changed_ms + SETTLING_MS {
+                let next_ms = self.next_event_ms().map_or(until_ms, |at_ms| at_ms.min(until_ms));
+                self.now_ms = self.now_ms.max(next_ms.next_multiple_of(TICK_MS).saturating_sub(TICK_MS));
+            }
+            self.tick();
+        }
+    }
+
+    fn next_event_ms(&self) -> Option<u64> {
+        let of_workload = |workload: &Workload| {
+            let Some(attempt) = workload.live_attempt() else {
+                return workload.not_before.filter(|at| at.0 > self.now_ms);
+            };
+            let program = self.programs[&workload.uid].resumed(workload);
+            let exit = attempt.stopping.as_ref().map(|stop| stop.at.plus(program.exits_ms));
+            exit.into_iter().chain(program.runs_ms.map(|ms| attempt.bound_at.plus(ms))).min()
+        };
+        self.state.workloads().filter_map(of_workload).chain(self.memory.next_plan()).map(|at| at.0).min()
+    }
+
+    /// Returns a pool's balance of GPUs in GPU-hours, as `pools` shows it.
+    pub fn balance(&self, pool: &str) -> i128 {
+        let mut state = self.state.clone();
+        state.memory = self.memory.clone();
+        let pools = engine::plan::pools(&state, &self.capacity, UnixMs(self.now_ms));
+        pools[&script::pool(pool)].balances[&protocol::pool::Resource::Gpu] / 3_600_000_000
     }
 
     /// Runs for this long, or until a promise is broken.
@@ -291,8 +351,7 @@ impl World {
         let bindings = plan.bindings.into_iter().map(Box::new).map(Command::Bind);
         let preemptions = plan.preemptions.into_iter().map(Box::new).map(Command::Preempt);
         let growths = plan.growths.into_iter().map(Box::new).map(Command::Grow);
-        let grants = plan.credit_grants.into_iter().map(Box::new).map(Command::GrantCredit);
-        self.proposed = Some(bindings.chain(preemptions).chain(growths).chain(grants).collect());
+        self.proposed = Some(bindings.chain(preemptions).chain(growths).collect());
         self.memory = plan.memory;
 
         self.planned_ms = self.now_ms;
@@ -307,7 +366,7 @@ impl World {
         }
     }
 
-    fn require(&mut self, command: Command) {
+    pub fn require(&mut self, command: Command) {
         assert!(self.apply(command), "{}", self.story());
     }
 
@@ -317,10 +376,14 @@ impl World {
             self.tell(line);
         }
         self.has_changed = true;
+        self.changed_ms = self.now_ms;
         let index = LogIndex(self.state.applied.0 + 1);
         if let Err(refusal) = self.state.apply(index, &command, UnixMs(self.now_ms)).outcome {
             self.tell(format!("refused: {refusal}"));
             return false;
+        }
+        if let Command::Bind(binding) = &command {
+            self.started_ms.entry(binding.uid).or_insert(self.now_ms);
         }
         if let Command::Preempt(preemption) = &command {
             self.victims += preemption.victims.len() + preemption.shrinks.len();

@@ -102,6 +102,10 @@ impl CureRun {
                 }
             }
             WaitCause::BeingPlaced => {
+                // The next plan knows which earmarks these bindings have ended.
+                for binding in self.history.plan().bindings {
+                    self.history.accepted(Command::Bind(Box::new(binding)))?;
+                }
                 // A gang with victims starts elsewhere only just before the GPUs there would be idle for too long.
                 self.history.plan_and_wait(4_000);
                 Ok("being placed")

@@ -62,7 +62,7 @@ pub fn check_step(before: &State, command: &Command, applied: &Applied, after: &
         reference_pools::check_limits(after, &after.workloads[&growth.key], &growth.members)?;
     }
     if let (Command::Preempt(preemption), Ok(_)) = (command, &applied.outcome) {
-        reference_pools::check_preemption(before, preemption, after.now)?;
+        super::reference_preemptions::check_preemption(before, preemption, after.now)?;
         for victim in &preemption.victims {
             let attempt = before.workload(&victim.key).filter(|w| w.uid == victim.uid).and_then(Workload::live_attempt);
             if attempt.is_none_or(|attempt| attempt.number != victim.attempt || attempt.stop.is_some()) {

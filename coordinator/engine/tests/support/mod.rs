@@ -13,6 +13,7 @@ pub mod questions;
 pub mod reference_division;
 pub mod reference_fleet;
 pub mod reference_pools;
+pub mod reference_preemptions;
 pub mod reference_queue;
 pub mod script;
 
@@ -52,6 +53,7 @@ pub fn info(name: &str, region: &str) -> ClusterInfo {
         prices: vec![],
         separates_jobs: false,
         autoscaling: None,
+        named_only: Default::default(),
         features: Default::default(),
         kinds: Default::default(),
     }

@@ -2,19 +2,16 @@
 //! with the engine.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use engine::State;
-use engine::commands::Preemption;
 use engine::quota::division::PoolClaim;
-use engine::state::{Attempt, Workload};
+use engine::state::{Attempt, QueueKey, Workload};
 use protocol::control::GroupPlacement;
 use protocol::ids::*;
-use protocol::pool::{Amounts, Lending, PoolSpec, QueueOrder, Quota, Resource, WithinPool};
+use protocol::pool::{Amounts, Lending, PoolSpec, Quota, Resource};
 use protocol::workload::Preemptible;
 
 use super::reference_division::{reference_divide, reserve_models};
-use super::reference_queue::counts_as;
 
 /// Amounts by the name of the resource.
 pub type ResourceSums = BTreeMap<String, u64>;
@@ -56,7 +53,7 @@ pub fn not_in_frame(attempt: &Attempt, watermark: CommandNumber) -> Vec<GroupPla
     later.flat_map(|arrival| arrival.placement.clone()).collect()
 }
 
-fn requests(workload: &Workload) -> ResourceSums {
+pub(super) fn requests(workload: &Workload) -> ResourceSums {
     let mut sums = ResourceSums::new();
     for group in workload.spec.gang() {
         let members = u64::from(group.count);
@@ -70,11 +67,11 @@ fn requests(workload: &Workload) -> ResourceSums {
     sums
 }
 
-fn specs(state: &State) -> BTreeMap<PoolName, PoolSpec> {
+pub(super) fn specs(state: &State) -> BTreeMap<PoolName, PoolSpec> {
     state.pools.all().into_iter().map(|(name, spec)| (name.clone(), spec.clone())).collect()
 }
 
-fn quota(spec: &PoolSpec, resource_name: &str) -> Quota {
+pub(super) fn quota(spec: &PoolSpec, resource_name: &str) -> Quota {
     let found = spec.resources.0.iter().find(|(resource, _)| resource.to_string() == resource_name);
     found.map_or(Quota { reservation: 0, limit: None, share: 1, lending: Lending::Elastic }, |(_, quota)| *quota)
 }
@@ -194,14 +191,14 @@ pub fn lives_in(workload: &Workload, clusters: &BTreeSet<ClusterName>) -> bool {
     workload.attempts.last().is_some_and(|a| a.ended_at.is_none() && clusters.contains(&a.cluster))
 }
 
-fn is_ready(workload: &Workload, now: UnixMs) -> bool {
+pub(super) fn is_ready(workload: &Workload, now: UnixMs) -> bool {
     workload.phase == engine::Phase::Queued
         && workload.awaits.is_empty()
         && workload.not_before.is_none_or(|until| until <= now)
 }
 
 /// Returns what pools hold in these clusters, plus what the workloads request that `counts` selects.
-fn demands(
+pub(super) fn demands(
     state: &State,
     usable: &BTreeSet<ClusterName>,
     counts: impl Fn(&Workload) -> bool,
@@ -229,7 +226,22 @@ pub fn entitlements(
 ) -> BTreeMap<PoolName, ResourceSums> {
     let counts =
         |workload: &Workload| is_ready(workload, now) && is_admissible(state, workload) && is_placeable(workload);
-    let mut demands = demands(state, usable, counts);
+    let excess = beyond_reservations(state, counts);
+    let backs_off = |workload: &Workload| workload.not_before > Some(now) && workload.keeps_nodes_until(now).is_some();
+    let requesting = |w: &Workload| backs_off(w) || (counts(w) && !excess.contains(&w.uid));
+    entitlements_with(state, usable, fleet, requesting, counts)
+}
+
+/// Returns the same if `requesting` selects the workloads that request resources, and `counts` the ones that request
+/// each GPU model that they accept.
+pub fn entitlements_with(
+    state: &State,
+    usable: &BTreeSet<ClusterName>,
+    fleet: &ResourceSums,
+    requesting: impl Fn(&Workload) -> bool,
+    counts: impl Fn(&Workload) -> bool,
+) -> BTreeMap<PoolName, ResourceSums> {
+    let mut demands = demands(state, usable, requesting);
     for (pool, demand) in &mut demands {
         let named: BTreeSet<String> =
             demand.keys().chain(fleet.keys()).filter(|name| name.starts_with("gpu/")).cloned().collect();
@@ -250,6 +262,31 @@ pub fn entitlements(
     division(state, fleet, &demands, fleet)
 }
 
+/// Returns the non-preemptible workloads that their pools' reservations can't hold beside those before them.
+fn beyond_reservations(state: &State, counts: impl Fn(&Workload) -> bool) -> BTreeSet<Uid> {
+    let specs = specs(state);
+    let mut admitted = non_preemptible(state);
+    let mut waiting = Vec::from_iter(state.workloads().filter(|w| w.spec.preemptible == Preemptible::No && counts(w)));
+    // Equal workloads are counted together, at the position of the first one.
+    let class =
+        |workload: &Workload| state.queue_entry(&workload.pool, QueueKey::of(workload)).map(|entry| &entry.class);
+    waiting.sort_by_cached_key(|workload| {
+        let equal = state.workloads().filter(|other| other.awaits.is_empty() && class(other) == class(workload));
+        equal.map(QueueKey::of).min()
+    });
+    waiting.retain(|workload| {
+        let mut total = of_pool(&admitted, &workload.pool);
+        requests(workload).iter().for_each(|(name, amount)| add(&mut total, name, *amount));
+        let is_over = |name: &String| (1..total[name]).contains(&quota(&specs[&workload.pool], name).reservation);
+        let is_beyond = requests(workload).keys().any(is_over);
+        if !is_beyond {
+            admitted.insert(workload.pool.clone(), total);
+        }
+        is_beyond
+    });
+    waiting.into_iter().map(|workload| workload.uid).collect()
+}
+
 fn is_admissible(state: &State, workload: &Workload) -> bool {
     let specs = specs(state);
     let gang = requests(workload);
@@ -268,12 +305,12 @@ pub fn sums_of(amounts: &Amounts) -> ResourceSums {
     amounts.iter().map(|(resource, amount)| (resource.to_string(), amount)).collect()
 }
 
-fn of_pool(held_by_pool: &BTreeMap<PoolName, ResourceSums>, pool: &PoolName) -> ResourceSums {
+pub(super) fn of_pool(held_by_pool: &BTreeMap<PoolName, ResourceSums>, pool: &PoolName) -> ResourceSums {
     held_by_pool.get(pool).cloned().unwrap_or_default()
 }
 
 /// Divides every resource over the whole tree. Reservations of the GPUs in `models` count for other resources too.
-fn division(
+pub(super) fn division(
     state: &State,
     fleet: &ResourceSums,
     demands: &BTreeMap<PoolName, ResourceSums>,
@@ -333,174 +370,6 @@ pub fn is_divided(state: &State, fleet: &ResourceSums, resource_name: &str) -> b
 /// Returns an amount, or 0 if there is none.
 pub fn amount_of(sums: Option<&ResourceSums>, resource_name: &str) -> u64 {
     sums.and_then(|s| s.get(resource_name)).copied().unwrap_or(0)
-}
-
-/// Checks the reason for each victim of a preemption, one after the other: its pool exceeds its
-/// entitlement; or it is in the same pool, which allows the preemption of lower priorities; or the
-/// pool serves the least served first, and the victim has received more; or it was backfilled ahead
-/// of the gang; or it strands the gang's GPUs.
-pub fn check_preemption(before: &State, p: &Preemption, now: UnixMs) -> Result<(), String> {
-    let fleet = sums_of(&p.fleet);
-    let entitlements = match &p.entitlements {
-        Some(planned) => planned.by_pool.iter().map(|(pool, amounts)| (pool.clone(), sums_of(amounts))).collect(),
-        None => division(before, &fleet, &demands(before, &p.clusters, |w| is_ready(w, now)), &ResourceSums::new()),
-    };
-    if p.reclaimed > 0 {
-        let (reclaimed, moved) = p.victims.split_at(p.reclaimed as usize);
-        let part = |victims: &[_], moves| Preemption { victims: victims.to_vec(), moves, reclaimed: 0, ..p.clone() };
-        check_preemption(before, &part(reclaimed, false), now)?;
-        return check_preemption(before, &part(moved, true), now);
-    }
-    // Victims that have ended meanwhile are left alone.
-    let mut remaining = p.clone();
-    remaining.victims.retain(|victim| {
-        let attempt = before.workloads.get(&victim.key).filter(|w| w.uid == victim.uid).and_then(|w| w.attempts.last());
-        attempt.is_some_and(|a| a.number == victim.attempt && a.ended_at.is_none() && a.stop.is_none())
-    });
-    let p = &remaining;
-    let by = &before.workloads[&p.by];
-    let is_ending = |w: &Workload| w.attempts.last().is_some_and(|a| a.stop.is_some());
-    // Members that are ending count as gone from the beginning.
-    let mut left = before.clone();
-    for key in before.workloads.keys() {
-        let w = left.workloads.get_mut(key).map(Arc::make_mut).unwrap();
-        if let Some(resize) = w.attempts.last_mut().and_then(|a| a.resize.as_mut()) {
-            resize.leaving.clear();
-        }
-    }
-    // Without victims nothing happens, so the gang needs no entitlement.
-    if p.moves && !p.victims.is_empty() {
-        let held_by_pool = held_by_pool(&left, |w| lives_in(w, &p.clusters) && !is_ending(w));
-        return check_moves(before, p, (&fleet, of_pool(&held_by_pool, &by.pool), entitlements.get(&by.pool)));
-    }
-    for shrink in &p.shrinks {
-        let workload = &before.workloads[&shrink.key];
-        let held_by_pool = held_by_pool(&left, |w| lives_in(w, &p.clusters) && !is_ending(w));
-        let mut gives = ResourceSums::new();
-        shrink.members.iter().for_each(|group| add_group(&mut gives, group));
-        let exceeds = |resource_name: &String| {
-            let (has, entitlement) = (
-                amount_of(held_by_pool.get(&workload.pool), resource_name),
-                amount_of(entitlements.get(&workload.pool), resource_name),
-            );
-            has > entitlement
-                && entitlement < amount_of(Some(&fleet), resource_name)
-                && is_divided(before, &fleet, resource_name)
-        };
-        let was_backfilled =
-            workload.attempts.last().is_some_and(|a| a.decision.bypassed.iter().any(|q| q.uid == by.uid));
-        if workload.pool != by.pool
-            && !was_backfilled
-            && !gives.keys().any(exceeds)
-            && !strands_gpus(before, (workload, &gives), by, &held_by_pool)
-        {
-            return Err(format!(
-                "members of {} are preempted although its pool does not exceed its entitlement",
-                shrink.key
-            ));
-        }
-        let attempt = left.workloads.get_mut(&shrink.key).map(Arc::make_mut).unwrap().attempts.last_mut().unwrap();
-        for group in &shrink.members {
-            for share in &group.nodes {
-                let groups = attempt.placement.iter_mut().filter(|g| g.group == group.group);
-                groups.flat_map(|g| &mut g.nodes).find(|s| s.node == share.node).unwrap().members -= share.members;
-            }
-        }
-    }
-    let before = &left;
-    let mut gone: BTreeSet<WorkloadKey> = BTreeSet::new();
-    for victim in &p.victims {
-        let workload = &before.workloads[&victim.key];
-        if workload.spec.preemptible == Preemptible::No {
-            return Err(format!("{} is non-preemptible", victim.key));
-        }
-        let held_by_pool =
-            held_by_pool(before, |w| lives_in(w, &p.clusters) && !is_ending(w) && !gone.contains(&w.key));
-        let exceeds = |resource_name: &String| {
-            let (has, entitlement) = (
-                amount_of(held_by_pool.get(&workload.pool), resource_name),
-                amount_of(entitlements.get(&workload.pool), resource_name),
-            );
-            has > entitlement
-                && entitlement < amount_of(Some(&fleet), resource_name)
-                && is_divided(before, &fleet, resource_name)
-        };
-        let lower = workload.pool == by.pool && workload.spec.priority < by.spec.priority;
-        let within = before.pools.spec(&by.pool).is_some_and(|s| s.preemption_within == WithinPool::ByPriority);
-        let least = before.pools.spec(&by.pool).is_some_and(|s| s.order == QueueOrder::LeastServed);
-        let queued_at = |w: &Workload| w.submitted_at.0 + counts_as(w, now) * 36_000_000;
-        let behind = (queued_at(workload), workload.order) > (queued_at(by), by.order);
-        let served = least
-            && workload.pool == by.pool
-            && workload.spec.priority <= by.spec.priority
-            && counts_as(workload, now) > counts_as(by, now)
-            && workload.attempts.last().and_then(|a| a.running_at).is_none_or(|at| now.0 - at.0 >= 1_800_000)
-            && behind;
-        let within = (lower && within) || served;
-        let has_reason = if workload.pool == by.pool {
-            within
-        } else {
-            holds(workload).keys().any(exceeds) || strands_gpus(before, (workload, &holds(workload)), by, &held_by_pool)
-        };
-        let was_backfilled =
-            workload.attempts.last().is_some_and(|a| a.decision.bypassed.iter().any(|q| q.uid == by.uid));
-        if !has_reason && !was_backfilled {
-            return Err(format!(
-                "{} of pool {} is preempted although its pool does not exceed its entitlement",
-                victim.key, workload.pool
-            ));
-        }
-        gone.insert(victim.key.clone());
-    }
-    Ok(())
-}
-
-/// Returns whether members have to give their cpu and memory to a GPU gang.
-fn strands_gpus(
-    state: &State,
-    (victim, members): (&Workload, &ResourceSums),
-    by: &Workload,
-    held: &BTreeMap<PoolName, ResourceSums>,
-) -> bool {
-    let specs = specs(state);
-    let gang = requests(by);
-    let is_reserved = |pool: &PoolName, name: &str, more: u64| {
-        amount_of(held.get(pool), name) + more <= quota(&specs[pool], name).reservation
-    };
-    let Some(needed) = gang.get("gpu") else { return false };
-    let Some(used) = members.get("gpu") else { return !is_reserved(&victim.pool, "cpu", 0) };
-    ["cpu", "memory"].iter().any(|name| amount_of(Some(members), name) * needed > amount_of(Some(&gang), name) * used)
-        && gang.iter().any(|(name, more)| name.starts_with("gpu") && is_reserved(&by.pool, name, *more))
-        && !members.keys().any(|name| name.starts_with("gpu") && is_reserved(&victim.pool, name, 0))
-}
-
-/// Checks a consolidation. It changes no pool's entitlement, so each moved workload must be smaller
-/// than the gang, and the gang must fit the entitlement of its own pool.
-fn check_moves(
-    before: &State,
-    p: &Preemption,
-    (fleet, held_by_pool, entitlement): (&ResourceSums, ResourceSums, Option<&ResourceSums>),
-) -> Result<(), String> {
-    let gang = requests(&before.workloads[&p.by]);
-    for (resource_name, needs) in gang.iter().filter(|(resource_name, _)| is_divided(before, fleet, resource_name)) {
-        let (has, entitlement) = (amount_of(Some(&held_by_pool), resource_name), amount_of(entitlement, resource_name));
-        if has + needs > entitlement && entitlement < amount_of(Some(fleet), resource_name) {
-            return Err(format!(
-                "workloads move for {}, which exceeds its pool's entitlement to {resource_name}",
-                p.by
-            ));
-        }
-    }
-    let size = |sums: &ResourceSums| {
-        if amount_of(Some(sums), "gpu") > 0 { amount_of(Some(sums), "gpu") } else { amount_of(Some(sums), "cpu") }
-    };
-    for victim in &p.victims {
-        let workload = &before.workloads[&victim.key];
-        if workload.spec.preemptible == Preemptible::No || size(&holds(workload)) >= size(&gang) {
-            return Err(format!("{} must not be moved for {}", victim.key, p.by));
-        }
-    }
-    if p.shrinks.is_empty() { Ok(()) } else { Err("members were moved".into()) }
 }
 
 fn demand_of(

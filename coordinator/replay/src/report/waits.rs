@@ -38,6 +38,7 @@ pub fn figures(policy: Name, terms: Terms, s: &Summary) -> Value {
         "declared": terms.declared,
         "order": (policy == Name::Tidewater).then_some(terms.order),
         "mean_wait_s": round(s.mean_wait_s),
+        "gpu_weighted_wait_s": round(s.weighted_wait_s),
         "median_wait_s": round(s.median_wait_s),
         "p99_wait_s": round(s.p99_wait_s),
         "mean_slowdown": round(s.mean_slowdown),
@@ -45,6 +46,8 @@ pub fn figures(policy: Name, terms: Terms, s: &Summary) -> Value {
         "used_percent": round(s.used_percent),
         "preemptions": s.preemptions,
         "lost_gpu_h": round(s.lost_gpu_hours),
+        "lost_gpu_h_by_reason": BTreeMap::from_iter(s.lost_by_reason.iter().map(|(reason, hours)| (reason, round(*hours)))),
+        "unfinished_jobs": s.unfinished_jobs,
         "least_pool": s.least_pool.as_ref().map(|(name, _)| name),
         "least_of_entitlement": s.least_pool.as_ref().map(|(_, of)| part(*of)),
         "least_kept_of_entitlement": s.least_kept.map(part),
@@ -105,6 +108,12 @@ fn table(trace: &Trace, ran: &[LabeledOutcome]) -> String {
             s.preemptions,
             s.lost_gpu_hours
         );
+    }
+    text.push_str("\n# Lost work by reason\n\n| policy | reason | lost |\n|---|---|---|\n");
+    for (name, outcome) in ran {
+        for (reason, lost) in &outcome.lost_by_reason {
+            let _ = writeln!(text, "| {name} | {reason} | {lost:.0} GPU-h |");
+        }
     }
     text.push_str("\n![GPUs in use](allocation.svg)\n\n![Queued jobs](queue.svg)\n");
     for (what, file) in [("pool", "waits-by-pool.svg"), ("GPUs", "waits-by-size.svg")] {

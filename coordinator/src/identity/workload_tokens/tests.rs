@@ -73,6 +73,7 @@ fn state() -> State {
         prices: vec![],
         separates_jobs: false,
         autoscaling: None,
+        named_only: Default::default(),
         features: Default::default(),
         kinds: Default::default(),
     };

@@ -154,6 +154,7 @@ impl Three {
             prices: vec![],
             separates_jobs: false,
             autoscaling: None,
+            named_only: Default::default(),
             features: Default::default(),
             kinds: Default::default(),
         };

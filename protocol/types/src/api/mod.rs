@@ -260,7 +260,7 @@ pub struct ClusterStatus {
     /// What to do, if it lacks the admission policies that confine jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy_warning: Option<String>,
-    /// What follows and what to do, if its agent's disk is nearly full.
+    /// The consequences and the remedy, if its agent's disk is nearly full.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_warning: Option<String>,
     /// How its agent reaches the replica that has answered, while it is connected.

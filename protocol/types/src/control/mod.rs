@@ -67,6 +67,10 @@ pub struct ClusterInfo {
     #[n(10, default, level = 7)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub autoscaling: Option<Arc<Autoscaling>>,
+    /// The GPU models that only workloads which name them may use, in any cluster of the fleet.
+    #[n(11, default, level = 8)]
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub named_only: BTreeSet<Sku>,
 }
 
 /// The price of one GPU model in one cluster.

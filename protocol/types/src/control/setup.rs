@@ -1,4 +1,4 @@
-//! What an agent reports about itself.
+//! An agent's report about itself.
 
 use record::Record;
 use schemars::JsonSchema;
@@ -23,7 +23,7 @@ pub struct AgentSetup {
     #[n(3, default)]
     #[serde(default, skip_serializing_if = "DiskState::has_room")]
     pub disk: DiskState,
-    /// What carries this connection.
+    /// The transport of this connection.
     #[n(4, default)]
     #[serde(default, skip_serializing_if = "Transport::is_udp")]
     pub transport: Transport,
@@ -33,7 +33,7 @@ pub struct AgentSetup {
     pub delayed_orders: Vec<FailedOrder>,
 }
 
-/// What carries the packets of an agent's QUIC connection.
+/// The transport of the packets of an agent's QUIC connection.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Record)]
 #[serde(rename_all = "lowercase")]
 pub enum Transport {

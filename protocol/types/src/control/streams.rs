@@ -49,7 +49,7 @@ pub struct LogRequest {
     #[n(5, default, critical)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub events: bool,
-    /// What may be left out. Agents before 0.4.0 ignore it.
+    /// The parts that may be left out. Agents before 0.4.0 ignore it.
     #[n(6, default)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hints: Option<LogHints>,

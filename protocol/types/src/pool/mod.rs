@@ -6,6 +6,7 @@ pub mod objects;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::sync::LazyLock;
 
@@ -32,6 +33,10 @@ pub const MAX_NAMES: usize = 1_000;
 pub const MAX_PRIORITY_CLASSES: usize = 64;
 /// The longest minimum run time.
 pub const MAX_MIN_RUN_TIME: Span = Span(24 * 60 * 60 * 1000);
+/// The longest reclaim delay.
+pub const MAX_RECLAIM_AFTER: Span = Span(24 * 60 * 60 * 1000);
+/// The shortest and the longest half-life of a balance.
+pub const BALANCE_HALF_LIVES: RangeInclusive<Span> = Span(60 * 1000)..=Span(366 * 24 * 60 * 60 * 1000);
 
 /// The largest number of pools in a [`PoolPath`].
 const MAX_STEPS: usize = 16;
@@ -108,13 +113,16 @@ pub enum Resource {
     Gpu,
     /// GPUs of one model, in thousandths of a device.
     Model(Sku),
+    /// The local disk that pods request as `ephemeral-storage`, in MiB. It can only be limited.
+    #[n(4, level = 8)]
+    Disk,
 }
 
 /// An invalid resource name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadResource {
     /// It isn't a resource.
-    #[error("{0:?} is not a resource: write cpu, memory, gpu or gpu/MODEL, such as gpu/H100")]
+    #[error("{0:?} is not a resource: write cpu, memory, disk, gpu or gpu/MODEL, such as gpu/H100")]
     Unknown(String),
     /// The GPU model is unknown.
     #[error("gpu/…: {0}")]
@@ -129,7 +137,7 @@ impl Resource {
     pub fn parse(&self, text: &str) -> Result<u64, BadAmount> {
         match self {
             Resource::Cpu => text.parse().map(|Cpu(milli)| milli),
-            Resource::Memory => text.parse().map(|Memory(mib)| mib),
+            Resource::Memory | Resource::Disk => text.parse().map(|Memory(mib)| mib),
             Resource::Gpu | Resource::Model(_) => text.parse().map(|Gpus(milli)| milli),
         }
     }
@@ -138,7 +146,7 @@ impl Resource {
     pub fn show(&self, amount: u64) -> String {
         match self {
             Resource::Cpu => Cpu(amount).to_string(),
-            Resource::Memory => Memory(amount).to_string(),
+            Resource::Memory | Resource::Disk => Memory(amount).to_string(),
             Resource::Gpu | Resource::Model(_) => Gpus(amount).to_string(),
         }
     }
@@ -149,6 +157,7 @@ impl fmt::Display for Resource {
         match self {
             Resource::Cpu => f.pad("cpu"),
             Resource::Memory => f.pad("memory"),
+            Resource::Disk => f.pad("disk"),
             Resource::Gpu => f.pad("gpu"),
             Resource::Model(sku) => f.pad(&format!("gpu/{sku}")),
         }
@@ -161,6 +170,7 @@ impl FromStr for Resource {
         match text {
             "cpu" => Ok(Resource::Cpu),
             "memory" => Ok(Resource::Memory),
+            "disk" => Ok(Resource::Disk),
             "gpu" => Ok(Resource::Gpu),
             _ => match text.strip_prefix("gpu/") {
                 Some(model) => Ok(Resource::Model(Sku::parse(model)?)),
@@ -424,8 +434,8 @@ pub enum QueueOrder {
     /// for half an hour can be preempted too. Each GPU-hour of its step moves a workload back by
     /// ten hours, so only workloads that are submitted in that time can overtake it.
     LeastServed,
-    /// By user: the one who holds least of the pool goes first, and users who hold as much take turns. Without
-    /// sign-in, each namespace counts as a user.
+    /// By user: the one who has had least of the pool goes first, counting past use. Without sign-in, each namespace
+    /// counts as a user.
     #[n(2, level = 7)]
     FairShare,
 }
@@ -480,6 +490,16 @@ pub struct PoolSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[n(8, default, level = 7)]
     pub budgets: Vec<Budget>,
+    /// How long its workloads wait before others are preempted for them, at most 24h. By default that of the pool
+    /// above it, or 30s.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[n(9, default, level = 8)]
+    pub reclaim_after: Option<Span>,
+    /// The time after which past use counts half in its balance and in those of its users, 1m to 366d. By default that
+    /// of the pool above it, or 56d.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[n(10, default, level = 8)]
+    pub balance_half_life: Option<Span>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -502,6 +522,10 @@ impl PoolSpec {
                 let problem = format!("it is {reservation}, above the limit of {limit}: lower it, or raise the limit");
                 bad(at("reservation"), problem);
             }
+            if *resource == Resource::Disk && *quota != (Quota { limit: quota.limit, ..Quota::default() }) {
+                let problem = "disk is not divided among pools: write only its limit".into();
+                bad("spec.resources[\"disk\"]".into(), problem);
+            }
             if quota.share == 0 || quota.share > MAX_SHARE {
                 bad(at("share"), format!("it is {}: write 1 to {MAX_SHARE}", quota.share));
             }
@@ -520,6 +544,13 @@ impl PoolSpec {
         }
         if let Some(time) = self.min_run_time.filter(|time| *time > MAX_MIN_RUN_TIME) {
             bad("spec.minRunTime".into(), format!("it is {time}: write at most {MAX_MIN_RUN_TIME}"));
+        }
+        if let Some(delay) = self.reclaim_after.filter(|delay| *delay > MAX_RECLAIM_AFTER) {
+            bad("spec.reclaimAfter".into(), format!("it is {delay}: write at most {MAX_RECLAIM_AFTER}"));
+        }
+        if let Some(time) = self.balance_half_life.filter(|time| !BALANCE_HALF_LIVES.contains(time)) {
+            let [shortest, longest] = [BALANCE_HALF_LIVES.start(), BALANCE_HALF_LIVES.end()];
+            bad("spec.balanceHalfLife".into(), format!("it is {time}: write {shortest} to {longest}"));
         }
         found
     }

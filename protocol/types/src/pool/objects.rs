@@ -49,6 +49,9 @@ pub struct PoolStatus {
     /// A warning for each resource that it reserves and of which all pools together reserve more than the fleet has.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// With `order: fairShare`, the GPU-hours by which each user has fallen behind an equal part of the pool.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub user_balances: BTreeMap<String, String>,
 }
 
 /// A pool's quota and use of one resource. Amounts are written for people.
@@ -67,8 +70,7 @@ pub struct PoolPart {
     pub lending: Lending,
     /// The current entitlement.
     pub entitlement: String,
-    /// A temporary increase of the entitlement. It makes up for capacity that the pool missed while
-    /// a gang larger than its entitlement was first in its queue.
+    /// A temporary increase of the entitlement that a release before 0.4.0 has granted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raised: Option<Raised>,
     /// The amount that its attempts hold in usable clusters.
@@ -78,6 +80,10 @@ pub struct PoolPart {
     /// The amount that is held but idle, if it is measured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub idle: Option<String>,
+    /// The amount times hours by which it has fallen behind its entitlement, with decay. It is negative for a pool that
+    /// is ahead. Only pools without children have a balance, and only of divided resources.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub balance: Option<String>,
 }
 
 /// A temporary increase of an entitlement.

@@ -30,6 +30,9 @@ mod reference_division;
 #[path = "../../../../coordinator/engine/tests/support/reference_pools.rs"]
 #[allow(dead_code, clippy::unwrap_used)]
 mod reference_pools;
+#[path = "../../../../coordinator/engine/tests/support/reference_preemptions.rs"]
+#[allow(clippy::unwrap_used)]
+mod reference_preemptions;
 #[path = "../../../../coordinator/engine/tests/support/reference_queue.rs"]
 mod reference_queue;
 mod reruns;

@@ -4,14 +4,15 @@
 
 use std::collections::VecDeque;
 
+use engine::Phase;
 use engine::commands::{Command, Preemption};
-use engine::state::State;
-use protocol::ids::UnixMs;
+use engine::state::{State, Workload};
 use protocol::pool::Resource;
 
 use super::Invariant;
 use super::log_replay::LogReplay;
-use super::reference_pools::{check_bound, check_limits, check_preemption, check_tree, entitlements, sums_of};
+use super::reference_pools::{check_bound, check_limits, check_tree, entitlements_with, sums_of};
+use super::reference_preemptions::check_preemption;
 use crate::simulation::facts::Fact;
 
 /// More commands than are ever applied between a plan and its preemptions.
@@ -26,13 +27,16 @@ pub(crate) struct Quotas {
 
 /// Checks the entitlements that a preemption states, which the replicas trust. The log does not say which demand the
 /// planner could place, so this is a lower bound: none of a pool's own queue counts, and all of the others' queues do.
-fn check_entitlements(recent: &VecDeque<State>, preemption: &Preemption, now: UnixMs) -> Result<(), String> {
+fn check_entitlements(recent: &VecDeque<State>, preemption: &Preemption) -> Result<(), String> {
     let Some(planned) = &preemption.entitlements else { return Ok(()) };
     let fleet = sums_of(&preemption.fleet);
     for (pool, amounts) in &planned.by_pool {
         let stated = amounts.of(&Resource::Gpu);
-        let least = |state| {
-            let all = entitlements(state, &preemption.clusters, &fleet, now, |workload| workload.pool != *pool);
+        let least = |state: &State| {
+            let is_of_others = |workload: &Workload| {
+                workload.phase == Phase::Queued && state.pools.with_ancestors(&workload.pool).all(|own| own != pool)
+            };
+            let all = entitlements_with(state, &preemption.clusters, &fleet, is_of_others, is_of_others);
             all.get(pool).and_then(|sums| sums.get("gpu")).copied().unwrap_or(0)
         };
         if recent.iter().filter(|state| state.pools.version == planned.version).all(|state| least(state) > stated) {
@@ -69,7 +73,7 @@ impl Invariant for Quotas {
             self.recent.push_front(before.clone());
             self.recent.truncate(PLAN_AGE);
             if let Command::Preempt(preemption) = command {
-                check_entitlements(&self.recent, preemption, after.now)?;
+                check_entitlements(&self.recent, preemption)?;
             }
             check(before, command, after)
         })

@@ -90,6 +90,7 @@ fn config(federation: usize, can_grow: bool) -> Config {
             prices: vec![],
             separates_jobs: false,
             autoscaling: can_grow.then(|| Arc::new(super::autoscaler::autoscaling())),
+            named_only: Default::default(),
             features: Default::default(),
             kinds: Default::default(),
         },

@@ -129,7 +129,7 @@ impl Quotas {
 
 fn in_base_unit(resource: &Resource, amount: u64) -> f64 {
     match resource {
-        Resource::Memory => amount as f64 * f64::from(1 << 20),
+        Resource::Memory | Resource::Disk => amount as f64 * f64::from(1 << 20),
         Resource::Cpu | Resource::Gpu | Resource::Model(_) => from_milli(amount),
     }
 }

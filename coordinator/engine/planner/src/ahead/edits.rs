@@ -97,6 +97,7 @@ impl Projection {
             prices: vec![],
             separates_jobs: false,
             autoscaling: None,
+            named_only: Default::default(),
             features: Features::OF_KUBERNETES,
             kinds: self.state.definitions.catalog().kinds().map(|kind| kind.resource()).collect(),
         };

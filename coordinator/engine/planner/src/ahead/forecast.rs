@@ -11,7 +11,7 @@ use crate::capacity::Capacity;
 use crate::lifecycle::Phase;
 use crate::plan::{PlannerMemory, explain};
 use crate::state::State;
-use crate::state::reasons::{Basis, WaitCause};
+use crate::state::reasons::{Basis, QuotaBound, WaitCause};
 
 /// The most ends that a forecast names.
 const NAMED: usize = 16;
@@ -58,11 +58,7 @@ pub fn forecast(
             format!("{}; that counts on {nodes}, if the cloud delivers", starts(now, *at, cluster, &after, &gives))
         }
         Some((at, cluster)) => starts(now, *at, cluster, &after, &gives),
-        None if out_of_time => format!(
-            "it does not start within {}: the forecast ends there, because too much happens until then",
-            Span(ahead.now.0.saturating_sub(now.0)).about()
-        ),
-        None => starts_not(&ahead, key, endless),
+        None => starts_not(&ahead, key, endless, out_of_time.then_some(now)),
     };
     let ends = after.len() as u64;
     after.reverse();
@@ -122,22 +118,31 @@ fn is_hopeless(cause: &WaitCause) -> bool {
     match cause {
         WaitCause::Impossible | WaitCause::NoClusters | WaitCause::UnknownData { .. } | WaitCause::NoTokens => true,
         WaitCause::InDoubt { .. } => true,
+        WaitCause::Quota(shortfall) => shortfall.bound != QuotaBound::Entitlement && shortfall.needs > shortfall.most,
         WaitCause::Dependencies { awaited } => awaited.iter().any(|awaited| never(&awaited.phase)),
         WaitCause::Companion { phase, .. } => never(phase),
         _ => false,
     }
 }
 
-/// Explains why a workload has not started once all expected ends have come.
-fn starts_not(ahead: &Projection, key: &WorkloadKey, endless: u64) -> String {
+/// Explains why a workload has not started. `began_at` is set if the forecast has ended before the expected ends did.
+fn starts_not(ahead: &Projection, key: &WorkloadKey, endless: u64, began_at: Option<UnixMs>) -> String {
     let explained = explain(&ahead.state, &ahead.capacity, &ahead.memory, ahead.now, key);
     let waiting = explained.as_ref().and_then(|e| e.waiting.as_ref());
     let hopeless = waiting.is_some_and(|w| is_hopeless(&w.cause));
     let summary = explained.as_ref().map(|e| e.summary.as_str()).unwrap_or_default();
+    if let Some(began_at) = began_at.filter(|_| !hopeless) {
+        let span = Span(ahead.now.0.saturating_sub(began_at.0)).about();
+        return format!(
+            "it does not start within {span}: the forecast ends there, because too much happens until then"
+        );
+    }
     if endless == 0 || hopeless {
         return format!("it does not start unless something changes: {summary}");
     }
     let run = if endless == 1 { "runs" } else { "run" };
     let attempts = count(endless, "attempt");
-    format!("no start time is known: {attempts} {run} without an expected end (set spec.expectedDuration)")
+    let remedy =
+        if ahead.has_undeclared_attempts() { "set spec.expectedDuration" } else { "spec.expectedDuration has passed" };
+    format!("no start time is known: {attempts} {run} without an expected end ({remedy})")
 }

@@ -110,7 +110,7 @@ impl Projection {
                 PlanLimits { bindings: MAX_BINDINGS, explained: 0 },
             );
             self.memory = plan.memory;
-            let mut changed = false;
+            let mut changed = self.memory.next_plan().is_some_and(|at| at <= self.now);
             for (key, uid) in plan.timeouts {
                 changed |= self.apply(Command::TimeOut { key, uid }).is_ok();
             }
@@ -163,11 +163,10 @@ impl Projection {
         let failed = self.state.waiting().filter_map(|key| self.state.workload(key)).filter(|w| !w.attempts.is_empty());
         let tried_again = crate::quarantine::next_end(&self.state, self.now);
         let allowed_again = failed.filter_map(|w| w.avoids(self.now).next_end()).chain(tried_again).min();
-        let reclaimed = self.memory.next_plan().filter(|at| *at > self.now);
-        let consolidated = self.memory.next_consolidation(self.now).filter(|_| self.state.queue_length() > 0);
+        let planned = self.memory.next_plan().filter(|at| *at > self.now);
         let booted = frames::next_arrival(&self.capacity, &self.state, self.now);
-        let next = [end, stopped, retried, allowed_again, reclaimed, consolidated, booted].into_iter().flatten().min();
-        self.now = self.now.max(next.or_else(|| self.next_end_of_protection())?);
+        let next = [end, stopped, retried, allowed_again, planned, booted].into_iter().flatten().min();
+        self.now = self.now.max(next?);
         self.added_nodes += frames::add_arrivals(&mut self.capacity, &self.state, self.now);
         let mut ended = self.complete_stops();
         while let Some(entry) = self.agenda.first_entry().filter(|entry| entry.key().0 <= self.now) {
@@ -180,13 +179,6 @@ impl Projection {
             }
         }
         Some(ended)
-    }
-
-    /// Returns when the next attempt reaches its minimum run time. It may then be moved, for which no plan asks in advance.
-    fn next_end_of_protection(&self) -> Option<UnixMs> {
-        let live = self.state.clusters.keys().flat_map(|cluster| self.state.live_in(cluster));
-        let ends = live.filter_map(|(workload, attempt)| self.state.protected_until(workload, attempt));
-        ends.filter(|end| *end > self.now && self.state.queue_length() > 0).min()
     }
 
     /// Ends the attempts and members whose grace period is over. Returns the attempts that were not
@@ -217,6 +209,12 @@ impl Projection {
         let live = self.state.indices.live.values().flat_map(OrdMap::values);
         let uids = live.filter_map(|key| self.state.workload(key)).filter(runs_on).map(|w| w.uid);
         uids.filter(|uid| !expected.contains(uid)).count() as u64
+    }
+
+    /// Returns true if a live attempt does not declare how long it runs.
+    pub(crate) fn has_undeclared_attempts(&self) -> bool {
+        let mut live = self.state.clusters.keys().flat_map(|cluster| self.state.live_in(cluster));
+        live.any(|(workload, _)| workload.spec.expected_duration.is_none())
     }
 
     /// Estimates the ends of attempts that are new, and of those that are stopped or shrink.

@@ -15,7 +15,7 @@ use smallvec::SmallVec;
 use super::accepted_models::AcceptedModels;
 use super::avoidance::AvoidanceMarks;
 use super::filters::ClusterPods;
-use super::fit::{GangShape, GroupShape, Scorer, packing_order};
+use super::fit::{BestFit, Fit, GangShape, GroupAssignment, GroupShape, NodeFilter, Scorer, fit, packing_order};
 use super::free_capacity::{FreeCapacity, SkuId};
 use super::free_resources::FreeResources;
 use super::model_demand::ModelDemand;
@@ -218,6 +218,26 @@ impl<'a> TargetCluster<'a> {
         gang.iter().map(shape).collect()
     }
 
+    /// Returns where a gang fits on these nodes alone.
+    pub(crate) fn fit_within(
+        &mut self,
+        rows: impl IntoIterator<Item = u32>,
+        gang: &[GroupNeed],
+        owner: &Workload,
+        allowed: &dyn NodeFilter,
+    ) -> Option<Vec<GroupAssignment>> {
+        let shapes = self.shapes(gang, ModelOrder::InOrder, Some(owner));
+        match self.free_capacity.within(rows, |capacity| fit(capacity, allowed, &shapes, &BestFit)) {
+            Fit::Fits(assignments, _) => Some(assignments),
+            Fit::No | Fit::NotFound => None,
+        }
+    }
+
+    /// Returns true if a group may use a GPU model.
+    pub(crate) fn accepts(&self, need: &GroupNeed, sku: &Sku) -> bool {
+        self.state.accepts(need, sku)
+    }
+
     /// Looks up its models among those of the fleet, which are sorted. [`Self::scorer`] needs that.
     pub(super) fn find_models_in(&mut self, fleet: &[&Sku]) {
         self.fleet_models = self.models().skus().map(|sku| fleet.partition_point(|other| *other < sku)).collect();
@@ -231,7 +251,7 @@ impl<'a> TargetCluster<'a> {
     /// first, and has no preference between models of one price.
     pub(crate) fn accepted_models(&self, need: &GroupNeed, order: ModelOrder) -> AcceptedModels {
         let by_price = || {
-            let accepted = (0..).zip(self.models().skus()).filter(|(_, sku)| need.accepts(sku));
+            let accepted = (0..).zip(self.models().skus()).filter(|(_, sku)| self.accepts(need, sku));
             AcceptedModels::by_rank(accepted.map(|(model, _)| (model, self.price(Some(model)).unwrap_or(u64::MAX))))
         };
         if need.each.gpu_milli == 0 {

@@ -48,6 +48,7 @@ impl NamedClusters {
             candidates.iter_mut().for_each(Candidate::spell_out);
         }
         Decision {
+            turn: None,
             candidates,
             sequence: chosen.frame.map_or(0, |frame| frame.sequence),
             age_ms: chosen.frame.map_or(0, |frame| frame.age_ms),

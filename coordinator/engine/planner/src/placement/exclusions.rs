@@ -32,8 +32,9 @@ pub(super) fn excluded_nodes<'f>(
     filtered: Option<ExcludedNodes>,
     free: impl Fn(u32, &NodeCapacity) -> Cow<'f, FreeResources>,
 ) -> Option<ExcludedNodes> {
-    let has_model =
-        |node: &NodeCapacity| need.each.gpu_milli == 0 || node.sku.as_ref().is_some_and(|sku| need.accepts(sku));
+    let has_model = |node: &NodeCapacity| {
+        need.each.gpu_milli == 0 || node.sku.as_ref().is_some_and(|sku| target.accepts(need, sku))
+    };
     let is_wanted = |node: &NodeCapacity| has_model(node) && need.zones.allow(node.zone.as_ref());
     let pod = shape.filters.as_ref().map(|filters| &*filters.constraints).or(need.constraints.as_deref());
     let all_nodes = || (0u32..).zip(target.nodes());

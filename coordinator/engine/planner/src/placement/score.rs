@@ -102,6 +102,12 @@ impl Score {
         }
     }
 
+    /// Returns true unless it is worse than another score of its cluster in something that outweighs waste.
+    pub(crate) fn is_as_preferred_as(&self, other: &Self) -> bool {
+        let terms = |of: &Self| [of.zone, of.more_zones, of.model, of.cpu_on_gpu, of.extra_domains, of.beside_faults];
+        terms(self) <= terms(other)
+    }
+
     /// Returns the score as reasons, the most important first.
     pub(crate) fn terms(&self) -> SmallVec<[(Criterion, i64); 16]> {
         let count = |criterion, value: u64| Some((criterion, i64::try_from(value).unwrap_or(i64::MAX)));

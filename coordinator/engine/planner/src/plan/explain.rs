@@ -12,7 +12,7 @@ use crate::lifecycle::Phase;
 use crate::placement::plan_cache::PlanCache;
 use crate::plan::cures::{consolidation, cures};
 use crate::plan::stops::{awaited_victims, time_left};
-use crate::plan::warnings::permanent_obstacles;
+use crate::plan::warnings::{permanent_obstacles, unnamed_models};
 use crate::queue::SchedulingPass;
 use crate::state::planner_memory::PlannerMemory;
 use crate::state::reasons::{
@@ -67,6 +67,7 @@ pub fn explain_workload(
             time_left(workload, now),
             time_limit(workload, now),
             topology_wait(workload, waiting.as_ref(), now),
+            waiting.as_ref().and_then(|_| unnamed_models(state, &workload.spec)),
             restarted(workload),
             workload.explain_refusals(now),
             workload.explain_additions(),

@@ -61,7 +61,7 @@ pub struct Plan {
     pub preemptions: Vec<Preemption>,
     /// Attempts that get more members, after everything else is committed.
     pub growths: Vec<Growth>,
-    /// Pools whose entitlement is raised, or not any more, after everything else is committed.
+    /// The ends of entitlements that a release before 0.4.0 has raised.
     pub credit_grants: Vec<GrantCredit>,
     /// Requests for nodes and their releases, in the order in which they must be committed, after the bindings.
     pub scalings: Vec<Scale>,
@@ -150,7 +150,7 @@ pub(crate) fn make_plan(
     let usable = closed_nodes.usable(state, capacity, at);
     let mut pass = SchedulingPass::new(state, &usable, memory, std::mem::take(cache), at);
     pass.run(limits.bindings);
-    let (credit_grants, credit) = pass.grant_credit();
+    let balances = pass.next_balances();
     let growths = pass.grow();
     let is_complete = !pass.is_cut_short();
     let mut waiting = pass.explain_queues(limits.explained);
@@ -159,7 +159,7 @@ pub(crate) fn make_plan(
     cache.closed_nodes = closed_nodes;
     let now = state.now.max(at);
     let (idle, idle_since) = idle::idle_attempts(state, capacity, &memory.idle_since, now);
-    next.credit = credit;
+    next.balances = balances;
     next.idle_since = idle_since;
     let scalings = if is_complete { autoscaling::plan(state, &usable, &bindings, &mut next, now) } else { vec![] };
     count_on_growth(state, &usable, &mut waiting, now);
@@ -168,7 +168,7 @@ pub(crate) fn make_plan(
         bindings,
         preemptions,
         growths,
-        credit_grants,
+        credit_grants: expired_grants(state, now),
         idle,
         drains: drains::drained_attempts(state),
         // Once a second is enough, and it takes a look at every user.
@@ -179,6 +179,11 @@ pub(crate) fn make_plan(
         memory: next,
         waiting,
     }
+}
+
+fn expired_grants(state: &State, now: UnixMs) -> Vec<GrantCredit> {
+    let expired = state.pools.credit_grants().iter().filter(|(_, grant)| grant.until <= now);
+    expired.map(|(pool, _)| GrantCredit { term: state.term, pool: pool.clone(), grant: None }).collect()
 }
 
 /// Corrects the cause of the gangs that only a cluster which has grown could hold.

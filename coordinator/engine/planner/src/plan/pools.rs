@@ -11,9 +11,9 @@ use crate::placement::clusters::TargetClusters;
 use crate::queue::PlanContext;
 use crate::queue::fleet_usage::fleet_usage;
 use crate::queue::room::Rooms;
-use crate::quota::division::all_entitlements;
+use crate::quota::division::{all_entitlements, divided_resources};
 use crate::state::pools::CreditGrant;
-use crate::state::{Attempt, State};
+use crate::state::{Attempt, State, Tenant};
 
 /// A summary of one pool, with all pools below it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -26,8 +26,12 @@ pub struct PoolSummary {
     pub pending: Amounts,
     /// GPUs that are held and measured to be idle.
     pub idle: Amounts,
-    /// Its credit grant.
+    /// Its raised entitlement, if a release before 0.4.0 has granted one.
     pub granted: Option<CreditGrant>,
+    /// Its balance of each divided resource, as an amount times ms. Only pools without children have balances.
+    pub balances: BTreeMap<Resource, i128>,
+    /// The same for the GPUs of its users, if they share it fairly.
+    pub user_balances: BTreeMap<Tenant, i128>,
     /// The number of queued workloads.
     pub queued: u64,
     /// The number of workloads with a live attempt.
@@ -47,6 +51,13 @@ pub fn pools(state: &State, capacity: &Capacity, at: UnixMs) -> BTreeMap<PoolNam
     for (pool, grant) in state.pools.credit_grants() {
         all.entry(pool.clone()).or_default().granted = Some(grant.clone());
     }
+    let mut balances = state.memory.balances.at(context.now);
+    balances.follow(&state.pools);
+    let divided = divided_resources(&state.pools, &usage.fleet);
+    for (pool, summary) in all.iter_mut().filter(|(pool, _)| state.pools.is_leaf(pool)) {
+        summary.balances = divided.iter().map(|resource| (resource.clone(), balances.of(pool, resource))).collect();
+        summary.user_balances = balances.users_in(pool).map(|(user, balance)| (user.clone(), balance)).collect();
+    }
     let mut idle = idle_gpus(state, capacity, context.now);
     for (pool, of_pool) in &state.indices.usage {
         let held = usage.held.get(pool).cloned().unwrap_or_default();
@@ -59,6 +70,15 @@ pub fn pools(state: &State, capacity: &Capacity, at: UnixMs) -> BTreeMap<PoolNam
             summary.idle.add_all(&idle);
             summary.queued += queued;
             summary.running += of_pool.live.saturating_sub(queued + of_pool.delegating);
+        }
+    }
+    // Released clients can't read this resource, and most fleets don't limit it.
+    for (pool, summary) in &mut all {
+        let is_limited =
+            |pool| state.pools.spec(pool).is_some_and(|spec| spec.resources.0.contains_key(&Resource::Disk));
+        if !state.pools.with_ancestors(pool).any(is_limited) {
+            summary.held.0.remove(&Resource::Disk);
+            summary.pending.0.remove(&Resource::Disk);
         }
     }
     all

@@ -1,5 +1,8 @@
 //! Warnings for a submitter. The workload is accepted all the same: clusters join and grow.
 
+use std::collections::BTreeSet;
+
+use itertools::Itertools;
 use protocol::workload::{Framework, GroupNeed, WorkloadSpec};
 
 use crate::autoscaling::{self, PossibleFleet};
@@ -29,6 +32,7 @@ pub fn warnings(state: &State, capacity: &Capacity, spec: &WorkloadSpec) -> Vec<
         let obstacles: Vec<String> = candidates.iter().map(ToString::to_string).collect();
         let obstacles = obstacles.join("; ");
         warnings.push(format!("no cluster could hold it, even empty ({obstacles}): it waits until one can"));
+        warnings.extend(unnamed_models(state, spec));
     }
     warnings
 }
@@ -65,6 +69,14 @@ pub(crate) fn permanent_obstacles(state: &State, capacity: &Capacity, spec: &Wor
     }
 }
 
+/// Names the GPU models that a workload can't use only because it names none.
+pub(super) fn unnamed_models(state: &State, spec: &WorkloadSpec) -> Option<String> {
+    let models = BTreeSet::from_iter(state.clusters.values().flat_map(|cluster| &cluster.info.named_only));
+    let takes_any = |need: &GroupNeed| need.each.gpu_milli > 0 && need.skus.is_empty();
+    (!models.is_empty() && spec.gang().iter().any(takes_any))
+        .then(|| format!("only workloads that name {} may use such GPUs", models.iter().join(" or ")))
+}
+
 /// Warns of data that nobody knows: the name may be a typing error, or the data may come later.
 fn unknown_data(state: &State, spec: &WorkloadSpec) -> Vec<String> {
     let unknown = spec.data.iter().filter(|need| state.data.find(&need.data).is_none());
@@ -95,7 +107,7 @@ fn surely_fits(
             return false;
         }
         match capacity.clusters.get(name) {
-            Some(frame) if cluster.lost_since.is_none() => surely_holds(frame, gang),
+            Some(frame) if cluster.lost_since.is_none() => surely_holds(state, frame, gang),
             _ => true,
         }
     })
@@ -103,12 +115,12 @@ fn surely_fits(
 
 /// Returns true if the empty cluster has separate nodes for each group. It may hold a gang although
 /// this returns false: groups may share nodes.
-fn surely_holds(cluster: &ClusterCapacity, gang: &[GroupNeed]) -> bool {
+fn surely_holds(state: &State, cluster: &ClusterCapacity, gang: &[GroupNeed]) -> bool {
     let mut left: Vec<&NodeCapacity> = cluster.nodes.iter().collect();
     gang.iter().all(|need| {
         let is_accepted = |node: &NodeCapacity| match &node.sku {
             _ if need.each.gpu_milli == 0 => true,
-            Some(sku) => need.accepts(sku),
+            Some(sku) => state.accepts(need, sku),
             None => false,
         };
         // All members of a group with GPUs get one model: that of the first node that holds any of
@@ -215,7 +227,7 @@ mod tests {
                 let name = ClusterName::new("c").unwrap();
                 let region = Region::new("r").unwrap();
                 let info = ClusterInfo { name: name.clone(), region, frameworks: vec![Framework::Batch], fences, secrets: true, manifests: vec![],
-    prices: vec![], separates_jobs: false, autoscaling: None, features: Default::default(), kinds: Default::default(),};
+    prices: vec![], separates_jobs: false, autoscaling: None, named_only: Default::default(), features: Default::default(), kinds: Default::default(),};
                 let join = Command::Join {
                     info, incarnation: Incarnation(1), last_command: CommandNumber(0), attempts: vec![],
                 };

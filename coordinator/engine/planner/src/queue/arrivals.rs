@@ -73,7 +73,7 @@ impl<'a> SchedulingPass<'a> {
             });
             let Some(best) = best.cloned() else { return false };
             let allowed = Allowed { gang: request.gang.to_vec(), denied: vec![] };
-            pass.bind(&request, Place { best, allowed, evaluations, bypassed: vec![] });
+            pass.bind(&request, Place { best, allowed, evaluations, bypassed: vec![], turn: None });
             true
         })
     }

@@ -4,13 +4,13 @@
 //! obstacles of some others are recorded with the decision.
 
 use protocol::pool::{Amounts, Resource};
+use protocol::resources::Span;
 use protocol::workload::GroupNeed;
 
 use super::SchedulingPass;
 use super::evaluations::Evaluations;
 use super::models::Allowed;
 use super::request::PlacementRequest;
-use super::reservations::ReservationAccess;
 use crate::commands::Binding;
 use crate::placement::clusters::TargetCluster;
 use crate::placement::decision::NamedClusters;
@@ -19,7 +19,7 @@ use crate::placement::fit::GroupAssignment;
 use crate::quota::admission::AdmissionRequest;
 use crate::state::Workload;
 use crate::state::reasons::{Candidate, Decision, ReservationHolder, Shortfall};
-use crate::state::usage::{holds, needs};
+use crate::state::usage::needs;
 
 /// A place where a gang can start now.
 pub(super) struct Place<'a> {
@@ -28,6 +28,8 @@ pub(super) struct Place<'a> {
     pub(super) evaluations: Evaluations<'a>,
     /// The gangs for which it is preempted once they can start.
     pub(super) bypassed: Vec<ReservationHolder>,
+    /// The length of its turn, if it has one.
+    pub(super) turn: Option<Span>,
 }
 
 /// Why a gang can't start now.
@@ -50,10 +52,10 @@ impl<'a> SchedulingPass<'a> {
         let mut evaluations = self.evaluate_clusters(request, &allowed.gang, &request.access);
         if evaluations.feasible().next().is_none()
             && admission.may_backfill()
-            && self.reservations.deny_any(&request.access)
+            && self.reservations.widens(&request.access, &request.backfill_access)
         {
             self.evaluations.keep(evaluations);
-            evaluations = self.evaluate_clusters(request, &allowed.gang, &ReservationAccess::All);
+            evaluations = self.evaluate_clusters(request, &allowed.gang, &request.backfill_access);
         }
         let mut miss = Miss::Room { other_models: !allowed.denied.is_empty() };
         let mut rejected = None;
@@ -69,7 +71,9 @@ impl<'a> SchedulingPass<'a> {
             }
             let Some(shortfall) = self.ledger.shortfall(&request.class.pool, &held, admission) else {
                 let bypassed = self.bypassed(request, target, &best.assignments, &held);
-                return Ok(Place { best: best.clone(), allowed, evaluations, bypassed });
+                let best = best.clone();
+                let best = self.beside_non_preemptible(request, &allowed.gang, &best).unwrap_or(best);
+                return Ok(Place { best, allowed, evaluations, bypassed, turn: None });
             };
             miss = Miss::Quota(shortfall);
             rejected = Some(best);
@@ -96,7 +100,10 @@ impl<'a> SchedulingPass<'a> {
         }
         let mut all = Vec::from_iter(self.ledger.bypassed(&request.class.pool, held, request.admission).cloned());
         for row in assignments.iter().flat_map(|assignment| assignment.nodes.keys()) {
-            let holder = self.reservations.holder_against(target.free_capacity.reserved_for(*row), &request.access);
+            // An owed gang without other room gets closed nodes outright: as a backfill it would start in vain.
+            let reservation =
+                target.free_capacity.reserved_for(*row).filter(|id| request.backfill_access.allows_node(Some(*id)));
+            let holder = self.reservations.holder_against(reservation, &request.access);
             let gangs = holder.into_iter().chain(self.earmarks.against(request, target, *row));
             all.extend(gangs.filter(|gang| !self.would_strand(gang, request)).map(Workload::as_holder));
         }
@@ -122,7 +129,7 @@ impl<'a> SchedulingPass<'a> {
     pub(super) fn bind(&mut self, request: &PlacementRequest<'a>, mut place: Place<'a>) {
         let PlacementRequest { workload, class, .. } = *request;
         let decision = self.decision(request, &mut place);
-        let Place { best, allowed, evaluations, bypassed } = place;
+        let Place { best, allowed, evaluations, bypassed, turn } = place;
         self.evaluations.keep(evaluations);
         let cluster = self.placer.targets.index_of(&best.cluster).expect("a feasible cluster has joined");
         let target = self.placer.targets.at_mut(cluster);
@@ -130,11 +137,15 @@ impl<'a> SchedulingPass<'a> {
         if let Some(survey) = self.review.surveys.get_mut(&cluster) {
             survey.occupy(target, workload, &placement);
         }
-        self.ledger.allocate(&class.pool, &holds(&placement), class.preemptible);
+        self.ledger.allocate(&class.pool, &workload.holds(&placement), class.preemptible);
+        self.non_preemptible_rows.add(cluster, class.preemptible, &best.assignments);
         self.users.serve(workload, class.total);
         self.stop_waiting(request);
         let despite = request.avoids.first_avoided(&best.cluster, &placement).map(|(_, avoided)| avoided);
         self.placed.insert(workload.uid);
+        if let Some(turn) = turn {
+            self.next.local.turns.insert(workload.uid, (class.pool.clone(), self.context.now.plus(turn.0)));
+        }
         self.bindings.push(Binding {
             key: workload.key.clone(),
             uid: workload.uid,
@@ -142,7 +153,7 @@ impl<'a> SchedulingPass<'a> {
             term: self.context.state.term,
             cluster: best.cluster,
             placement,
-            decision: Decision { bypassed, despite, ..decision }.into(),
+            decision: Decision { bypassed, despite, turn, ..decision }.into(),
         });
         self.stop_at_end_of_window(workload);
     }
@@ -154,7 +165,7 @@ impl<'a> SchedulingPass<'a> {
             self.reservations.release(&mut self.placer.targets, pool);
         }
         self.ledger.release_reserved(pool, request.position);
-        self.earmarks.all.remove(&request.workload.uid);
+        self.drop_earmark(request.workload.uid);
     }
 
     /// Returns the reasons for a place: its score, and the most interesting of the other clusters.

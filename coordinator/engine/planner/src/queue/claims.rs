@@ -46,7 +46,7 @@ pub(super) const OVERTAKE_AFTER_MS: u64 = 3_000;
 /// Returns from when a claim is slow, so that other pools may overtake it. It never is once its victims' time is up.
 pub(super) fn slow_from(gang: &Workload, claim: &Claim, now: UnixMs) -> Option<UnixMs> {
     let from = claim.made_at.plus(OVERTAKE_AFTER_MS);
-    (gang.spec.preemptible == Preemptible::Yes && claim.until > from.max(now)).then_some(from)
+    (gang.spec.preemptible == Preemptible::Yes && claim.turn.is_none() && claim.until > from.max(now)).then_some(from)
 }
 
 /// The free capacity of one node that is withheld for members of a claim.
@@ -108,6 +108,13 @@ pub(super) struct ActiveClaims<'a> {
 }
 
 impl<'a> ActiveClaims<'a> {
+    /// Changes the terms on which a gang is bound. Its placement must stay.
+    pub(super) fn amend(&mut self, gang: Uid, change: impl FnOnce(&mut Claim)) {
+        if let Some(claim) = self.ages.get(&gang).and_then(|age| self.all.get_mut(age)) {
+            change(Arc::make_mut(&mut claim.stored));
+        }
+    }
+
     pub(super) fn of(&self, gang: Uid) -> Option<&ActiveClaim<'a>> {
         self.all.get(self.ages.get(&gang)?)
     }
@@ -140,11 +147,11 @@ impl<'a> ActiveClaims<'a> {
 impl<'a> SchedulingPass<'a> {
     /// Binds the gangs whose claims are free, and withholds capacity for the others.
     pub(super) fn restore_claims(&mut self) {
-        let memory = self.memory;
+        let whole = Vec::from_iter(self.memory.claims.iter().filter(|claim| claim.kept_until.is_none()));
         let mut waiting = vec![];
-        let freed: Vec<PoolAmounts> = memory.claims.iter().map(|claim| self.freed_quota(claim)).collect();
+        let freed: Vec<PoolAmounts> = whole.iter().map(|claim| self.freed_quota(claim)).collect();
         freed.iter().for_each(|quota| self.ledger.withhold(quota));
-        for (stored, quota) in memory.claims.iter().zip(&freed) {
+        for (stored, quota) in whole.into_iter().zip(&freed) {
             self.ledger.put_back(quota);
             let Some(mut claim) = self.restore_claim(stored) else { continue };
             self.ledger.withhold(quota);
@@ -156,7 +163,9 @@ impl<'a> SchedulingPass<'a> {
             self.ledger.put_back(quota);
             self.count_claim(claim);
         }
+        self.keep_nodes_of_failed_gangs();
         self.start_claimants_elsewhere(false);
+        self.recover_failed_gangs();
         if self.claims.iter().any(|claim| self.review.covers(claim.cluster)) {
             self.survey_window();
         }
@@ -238,7 +247,7 @@ impl<'a> SchedulingPass<'a> {
     /// Returns true if a claim exceeds a limit even without the attempts that are ending: the limit was lowered.
     fn stays_over_limit(&self, gang: &Workload, claim: &Claim) -> bool {
         let PlanContext { state, now } = self.context;
-        let held = holds(&claim.placement);
+        let held = gang.holds(&claim.placement);
         self.ledger.over_limit(&gang.pool, &held).is_some()
             && Rights::new(state, &self.ledger, gang, false, now).exceeded_limit(&held, &PoolAmounts::new()).is_some()
     }
@@ -246,13 +255,13 @@ impl<'a> SchedulingPass<'a> {
     /// Returns true if a claim exceeds a limit only until attempts are gone that are ending, wherever they run.
     fn awaits_limit(&self, gang: &Workload, claim: &Claim) -> bool {
         let PlanContext { state, now } = self.context;
-        let held = holds(&claim.placement);
+        let held = gang.holds(&claim.placement);
         let Some(limit) = self.ledger.over_limit(&gang.pool, &held) else { return false };
         let ending = self.usable.iter().flat_map(|cluster| state.ending_in(cluster)).filter(|(workload, attempt)| {
             state.pools.with_ancestors(&workload.pool).any(|pool| *pool == limit.pool)
                 && expected_exit(workload, attempt, now).is_some()
         });
-        let freed = holds(ending.flat_map(|(_, attempt)| attempt.ending())).of(&limit.resource);
+        let freed = ending.map(|(workload, attempt)| workload.holds(attempt.ending()).of(&limit.resource)).sum();
         limit.held.saturating_sub(freed).saturating_add(limit.needs) <= limit.most
     }
 
@@ -263,7 +272,7 @@ impl<'a> SchedulingPass<'a> {
         cluster: usize,
         assignments: Vec<GroupAssignment>,
     ) -> bool {
-        let held = holds(&claim.placement);
+        let held = request.workload.holds(&claim.placement);
         let pool = &request.class.pool;
         if self
             .ledger
@@ -276,9 +285,9 @@ impl<'a> SchedulingPass<'a> {
         let target = self.placer.targets.at_mut(cluster);
         let found = evaluate_on(target, &self.placer.waste_model, &request.requirements, &request.gang, assignments);
         let Some(best) = found else { return false };
-        let evaluations = self.evaluate_clusters(request, &request.gang, &ReservationAccess::All);
+        let evaluations = self.evaluate_clusters(request, &request.gang, &ReservationAccess::ALL);
         let allowed = Allowed { gang: request.gang.to_vec(), denied: vec![] };
-        self.bind(request, Place { best, allowed, evaluations, bypassed: claim.bypassed.clone() });
+        self.bind(request, Place { best, allowed, evaluations, bypassed: claim.bypassed.clone(), turn: claim.turn });
         true
     }
 
@@ -289,7 +298,9 @@ impl<'a> SchedulingPass<'a> {
             return;
         }
         let is_due = |claim: &ActiveClaim<'_>| {
-            claim.stored.victims.is_empty() != with_victims && claim.stored.unconfirmed.is_empty()
+            claim.stored.victims.is_empty() != with_victims
+                && claim.stored.unconfirmed.is_empty()
+                && claim.stored.kept_until.is_none()
         };
         let due = self.claims.all.iter().filter(|(_, claim)| is_due(claim));
         let due: Vec<_> = due.map(|(age, claim)| (*age, claim.gang, claim.withholds_gpus())).collect();
@@ -309,7 +320,7 @@ impl<'a> SchedulingPass<'a> {
             // Its pool must stay within its entitlement until this plan's preemptions are applied.
             let admission = if self.preemptions.is_empty() { request.admission.borrowing() } else { request.admission };
             let started = self.avoiding(&request, |pass| {
-                let place = pass.find_place(&request, admission).ok()?;
+                let place = Place { turn: claim.stored.turn, ..pass.find_place(&request, admission).ok()? };
                 (!with_victims || pass.has_long_fitted(gang.uid)).then(|| pass.bind(&request, place))
             });
             if started.is_none() {
@@ -357,15 +368,15 @@ impl<'a> SchedulingPass<'a> {
     }
 
     fn insert_claim(&mut self, age: usize, claim: ActiveClaim<'a>) {
-        self.ledger.claim(claim.gang, &holds(&claim.stored.placement));
+        self.ledger.claim(claim.gang, &claim.gang.holds(&claim.stored.placement));
         self.claims.ages.insert(claim.gang.uid, age);
         self.claims.all.insert(age, claim);
     }
 
-    fn take_claim(&mut self, gang: Uid) -> Option<ActiveClaim<'a>> {
+    pub(super) fn take_claim(&mut self, gang: Uid) -> Option<ActiveClaim<'a>> {
         let claim = self.claims.all.remove(&self.claims.ages.remove(&gang)?)?;
         claim.put_back(&mut self.placer.targets.at_mut(claim.cluster).free_capacity);
-        self.ledger.unclaim(claim.gang, &holds(&claim.stored.placement));
+        self.ledger.unclaim(claim.gang, &claim.gang.holds(&claim.stored.placement));
         Some(claim)
     }
 }

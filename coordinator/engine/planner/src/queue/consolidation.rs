@@ -39,7 +39,10 @@ impl<'a> SchedulingPass<'a> {
             self.next.consolidated_at = Some(now);
         }
         if !self.review.sweep.consolidates {
-            return;
+            // Another search is needed only if the state has changed since the last one.
+            let searched_at = self.memory.consolidated_at.filter(|at| *at <= self.context.state.now);
+            let due = searched_at.map(|at| at.plus(SEARCH_INTERVAL_MS)).filter(|due| *due > now);
+            return self.plan_for_consolidations(due);
         }
         self.next.consolidation_from.retain(|uid, _| gangs.iter().any(|gang| gang.uid == *uid));
         // The budget may not reach all gangs, so they take turns at being first.
@@ -47,7 +50,7 @@ impl<'a> SchedulingPass<'a> {
         gangs.rotate_left(first);
         for (index, gang) in gangs.into_iter().enumerate() {
             if index > 0 && !self.review.has_budget() {
-                return;
+                break;
             }
             if self.review.covers(0) || self.next.consolidation_from(gang.uid) <= Some(now) {
                 self.next.consolidation_from.remove(&gang.uid);
@@ -58,6 +61,17 @@ impl<'a> SchedulingPass<'a> {
             if let Some(request) = request {
                 self.consolidate_for(&request);
             }
+        }
+        let surveys = self.review.surveys.values();
+        self.plan_for_consolidations(surveys.filter_map(|survey| survey.candidates.next_end_of_protection()).min());
+    }
+
+    /// Asks for a plan when the next consolidation pays off, or at `also` if that is sooner.
+    fn plan_for_consolidations(&mut self, also: Option<UnixMs>) {
+        let now = self.context.now;
+        let times = self.next.consolidation_from.values().copied().filter(|from| *from > now);
+        if let Some(at) = times.chain(also).min() {
+            self.plan_again_at(at);
         }
     }
 
@@ -86,6 +100,7 @@ impl<'a> SchedulingPass<'a> {
                 bypassed: workload.live_attempt().map(|attempt| attempt.decision.bypassed.clone()).unwrap_or_default(),
                 victims: vec![],
                 unconfirmed: vec![],
+                turn: None,
                 ..*of_gang
             };
             self.add_claim(workload, cluster, claim);

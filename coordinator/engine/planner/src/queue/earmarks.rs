@@ -1,4 +1,4 @@
-//! The nodes on which gangs wait for their victims to reach their minimum run time.
+//! The nodes on which gangs wait for their victims to reach their minimum run time, or the end of their turns.
 //!
 //! Free capacity there is not withheld, since that wait may take hours. But whatever starts there meanwhile is a
 //! backfill, which has no minimum run time against the gang. Otherwise one of many victims would always be too young.
@@ -14,7 +14,7 @@ use super::request::PlacementRequest;
 use crate::lifecycle::Phase;
 use crate::placement::clusters::TargetCluster;
 use crate::state::planner_memory::{Earmark, PlannerMemory};
-use crate::state::{QueueKey, Workload};
+use crate::state::{QueueKey, State, Workload};
 
 /// How long an earmark outlasts the minimum run time for which it waits, in ms. The gang's search follows well before.
 const KEPT_MS: u64 = 10_000;
@@ -45,6 +45,11 @@ impl<'a> Earmarks<'a> {
         let nodes = self.by_node.entry(earmark.cluster.clone()).or_default();
         earmark.nodes.iter().for_each(|node| nodes.entry(node.clone()).or_default().push(gang));
         self.all.insert(gang.uid, earmark);
+    }
+
+    /// Returns all, with their gangs.
+    pub(super) fn iter(&self, state: &'a State) -> impl Iterator<Item = (&'a Workload, &Earmark)> {
+        self.all.iter().filter_map(|(uid, earmark)| Some((state.workload_by_uid(*uid)?, &**earmark)))
     }
 
     /// Returns the gangs that a workload bypasses on a node.

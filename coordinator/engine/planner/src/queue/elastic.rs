@@ -15,7 +15,7 @@ use protocol::capacity::NodeState;
 use protocol::control::GroupPlacement;
 use protocol::ids::{NodeName, Term, Zone};
 use protocol::placement::{add, all_members, members, on_node};
-use protocol::pool::Amounts;
+use protocol::pool::{Amounts, Resource};
 use protocol::sku::Sku;
 use protocol::workload::{GroupNeed, Preemptible, Spread, TopologyNeed, confined_groups};
 
@@ -33,7 +33,7 @@ use crate::placement::zones::requests_efa;
 use crate::quota::admission::AdmissionRequest;
 use crate::quota::ledger::Ledger;
 use crate::requirements::Requirements;
-use crate::state::usage::{count_placed, holds, needs};
+use crate::state::usage::{count_placed, needs};
 use crate::state::{Attempt, QueueKey, Workload};
 
 /// The most members that are added in one round.
@@ -172,12 +172,13 @@ impl<'a> SchedulingPass<'a> {
         let is_affordable = |sku: Option<&Sku>| {
             let mut more = Amounts::default();
             count_placed(&one_of(&need, sku), 1, |resource, amount| more.add(resource, amount));
+            more.add(Resource::Disk, needs(std::slice::from_ref(&need)).of(&Resource::Disk));
             can_pay(target, workload, all, &one_of(&need, sku)) && has_quota(&self.ledger, &more)
         };
         if need.each.gpu_milli == 0 {
             is_affordable(None).then_some(())?;
         } else {
-            let accepted = || target.models().skus().filter(|sku| need.accepts(sku));
+            let accepted = || target.models().skus().filter(|sku| target.accepts(&need, sku));
             let affordable: Vec<Sku> = accepted().filter(|sku| is_affordable(Some(sku))).cloned().collect();
             if affordable.is_empty() {
                 return None;
@@ -205,7 +206,7 @@ impl<'a> SchedulingPass<'a> {
         let found = found?;
         let member = placements(target, gang, &found.assignments).pop()?;
         allocate(target, Some(workload), gang, &found.assignments);
-        self.ledger.allocate(&workload.pool, &holds([&member]), admission.preemptible);
+        self.ledger.allocate(&workload.pool, &workload.holds([&member]), admission.preemptible);
         Some(member)
     }
 }

@@ -9,7 +9,7 @@ use protocol::ids::UnixMs;
 use super::PlanContext;
 use crate::lifecycle::Phase;
 use crate::state::reasons::Basis;
-use crate::state::{Attempt, State, Workload, WorkloadKind};
+use crate::state::{Attempt, PROGRESS_MS, State, Workload, WorkloadKind};
 
 /// How many runs of a kind are needed for an estimate.
 const MIN_RUNS: usize = 3;
@@ -27,14 +27,22 @@ pub(crate) fn longest_duration(state: &State, workload: &Workload) -> Option<Est
     capped(unlimited_duration(state, workload), workload.longest_run().map(|span| span.0))
 }
 
+/// Returns for how long a workload must run so that it has finished or saved, in ms. Without checkpoints or an estimate,
+/// it is given a first try of [`PROGRESS_MS`]. After losing that much, it has no such time.
+pub(super) fn time_to_progress(state: &State, workload: &Workload) -> Option<u64> {
+    let saves = workload.spec.checkpoint_interval.map(|interval| interval.0);
+    let finishes = longest_duration(state, workload).map(|estimate| estimate.value);
+    saves.into_iter().chain(finishes).min().or_else(|| (workload.lost_ms() < PROGRESS_MS).then_some(PROGRESS_MS))
+}
+
 fn capped<T: Ord + Copy>(estimate: Option<Estimate<T>>, limit: Option<T>) -> Option<Estimate<T>> {
     let limit = limit.map(|value| Estimate { value, basis: Basis::Declared });
     limit.into_iter().chain(estimate).min_by_key(|estimate| estimate.value)
 }
 
 fn unlimited_duration(state: &State, workload: &Workload) -> Option<Estimate<u64>> {
-    if let Some(declared) = workload.spec.expected_duration {
-        return Some(Estimate { value: declared.0, basis: Basis::Declared });
+    if let Some(declared) = workload.declared_ms() {
+        return Some(Estimate { value: declared, basis: Basis::Declared });
     }
     let runs = runs_of_kind(state, workload)?;
     runs.iter().max().map(|ms| Estimate { value: *ms, basis: learnt_from(runs) })
@@ -63,8 +71,8 @@ fn unlimited_end(context: PlanContext<'_>, workload: &Workload, attempt: &Attemp
     let PlanContext { state, now } = context;
     let since = attempt.running_at.unwrap_or(attempt.bound_at);
     let ran = now.0.saturating_sub(since.0);
-    let (ms, basis) = match workload.spec.expected_duration {
-        Some(declared) => (declared.0, Basis::Declared),
+    let (ms, basis) = match workload.declared_ms() {
+        Some(declared) => (declared, Basis::Declared),
         None => {
             let runs = runs_of_kind(state, workload)?;
             // The median of those that ran longer than this one has.

@@ -18,11 +18,11 @@ use super::request::ClassId;
 use super::room::{Rooms, View};
 use crate::level::Level;
 use crate::placement::clusters::{TargetCluster, TargetClusters};
-use crate::quota::admission::{below_all_limits, could_ever_admit};
+use crate::quota::admission::{below_all_limits, could_ever_admit, over_reservation};
 use crate::quota::division::divided_resources;
 use crate::quota::ledger::{PoolAmounts, backing_off, demands, held_in};
-use crate::state::QueueKey;
 use crate::state::usage::needs;
+use crate::state::{QueueKey, State};
 
 /// The fleet's resources, and the usage and demand of each pool.
 pub(crate) struct FleetUsage {
@@ -48,19 +48,27 @@ pub(crate) fn fleet_usage(
     let usable: BTreeSet<ClusterName> =
         targets.values().filter(|t| is_usable(t)).map(|t| t.cluster.info.name.clone()).collect();
     let held = held_in(context.state, &usable);
-    let demands = demands(context.state, &held, context.now);
+    let mut demands = demands(context.state, &held, context.now);
+    // Otherwise others would be entitled to its nodes during its backoff.
+    for (gang, _) in context.state.recovering(context.now).filter(|(gang, _)| gang.not_before > Some(context.now)) {
+        demands.entry(gang.pool.clone()).or_default().add_all(&needs(&gang.gang()));
+    }
     let mut fleet = Amounts::default();
     for target in targets.values().filter(|target| usable.contains(&target.cluster.info.name)) {
         fleet.add_all(target.initially_free());
     }
     held.values().for_each(|held| fleet.add_all(held));
+    // It is only limited, and commands of earlier feature levels can't name it.
+    fleet.0.remove(&Resource::Disk);
     let mut usage = FleetUsage { usable, fleet, held, demands, unplaceable: BTreeSet::new() };
     if !context.state.pools.is_unconfigured() {
         correct_for_lag(&mut usage.fleet, context, targets, &usage.usable);
         // Below that level, replicas check preemptions against all demand.
         if context.state.level >= Level(7) && !protocol::planted::is("count-unplaceable") {
             usage.remove_unplaceable(context, targets, rooms);
+            usage.cap_non_preemptible(context);
             usage.cap_models();
+            usage.remove_unnamed_models(context.state);
             usage.add_accepted_models(context);
         }
     }
@@ -103,6 +111,42 @@ impl FleetUsage {
         removed.into_iter().for_each(|(pool, amounts)| self.demands.entry(pool).or_default().take_all(&amounts));
     }
 
+    /// Removes the demand of the non-preemptible gangs that their pools' reservations can't hold beside those before them.
+    fn cap_non_preemptible(&mut self, PlanContext { state, now }: PlanContext<'_>) {
+        let firm = backing_off(state, now)
+            .filter(|workload| workload.spec.preemptible == Preemptible::No && !workload.is_dependent());
+        let entries = firm.filter_map(|workload| state.queue_entry(&workload.pool, QueueKey::of(workload)));
+        let mut uncounted: BTreeMap<ClassId, u64> = BTreeMap::new();
+        entries.for_each(|entry| *uncounted.entry(ClassId::of(&entry.class)).or_default() += 1);
+        for (pool, classes) in state.indices.equivalence_classes.by_pool() {
+            let Some((spec, usage)) = state.pools.spec(pool).zip(state.usage(pool)) else { continue };
+            let mut admitted = usage.non_preemptible.clone();
+            let firm = classes.heads.values().filter(|class| class.preemptible == Preemptible::No);
+            for class in firm.filter(|class| !self.unplaceable.contains(&ClassId::of(class))) {
+                let gang = needs(&class.gang);
+                let mut beyond =
+                    classes.size_of(class).saturating_sub(uncounted.get(&ClassId::of(class)).copied().unwrap_or(0));
+                while beyond > 0 && over_reservation(spec, pool, &admitted, &gang).is_none() {
+                    admitted.add_all(&gang);
+                    beyond -= 1;
+                }
+                let demand = self.demands.entry(pool.clone()).or_default();
+                gang.iter().for_each(|(resource, each)| demand.take(resource, each.saturating_mul(beyond)));
+            }
+        }
+    }
+
+    /// Removes the GPUs of named-only models from `gpu`, as far as nobody asks for them. Otherwise they would raise the
+    /// entitlements of borrowers, although the lenders can't use them.
+    fn remove_unnamed_models(&mut self, state: &State) {
+        let named_only =
+            self.fleet.iter().filter(|(model, _)| matches!(model, Resource::Model(sku) if state.is_named_only(sku)));
+        let unwanted = named_only.map(|(model, total)| {
+            self.demands.values().fold(total, |left, demand| left.saturating_sub(demand.of(model)))
+        });
+        self.fleet.take(&Resource::Gpu, unwanted.sum());
+    }
+
     /// Counts groups that accept several models as demand for each of them that is divided. Otherwise their pools would
     /// be entitled to none of these, and could reclaim nothing.
     fn add_accepted_models(&mut self, PlanContext { state, now }: PlanContext<'_>) {
@@ -122,7 +166,7 @@ impl FleetUsage {
             for class in classes.heads.values().filter(|class| !self.unplaceable.contains(&ClassId::of(class))) {
                 for group in class.gang.iter().filter(|group| group.each.gpu_milli > 0 && group.skus.len() != 1) {
                     let is_open = |model: &&Resource| {
-                        matches!(model, Resource::Model(sku) if group.accepts(sku))
+                        matches!(model, Resource::Model(sku) if state.accepts(group, sku))
                             && demand.of(model) < self.fleet.of(model)
                     };
                     for model in models.iter().filter(is_open).collect::<Vec<_>>() {

@@ -2,14 +2,15 @@
 //! commands, which are checked again when they are applied.
 //!
 //! 1. **Claims** (`claims`): gangs for which capacity was freed start there. Nobody else gets any of it. The same
-//!    goes for nodes that were requested for a gang (`arrivals`). Then `serving` workloads get the members that they
-//!    lack, within their pools' entitlements.
-//! 2. **Entitled work** (`turns`), in the `order` of pools and queues. A gang within its pool's entitlement gets the
+//!    goes for nodes that were requested for a gang (`arrivals`), and for those of a failed attempt (`recovery`).
+//!    Then `serving` workloads get the members that they lack, within their pools' entitlements.
+//! 2. **Entitled work** (`rounds`), in the `order` of pools and queues. A gang within its pool's entitlement gets the
 //!    best cluster (`candidates`). If none has room, it gets a claim where attempts are ending or can be preempted
 //!    (`preemption`). Failing that, the first such gang of each pool gets nodes reserved (`reservations`).
-//! 3. **Borrowing** (`turns`): whatever still fits starts, beyond entitlements and on reserved nodes.
-//! 4. Small workloads make way for gangs that need whole nodes (`consolidation`), `elastic` workloads take what is
-//!    left, and pools that got too little for a long time are entitled to more for a while (`credit_grants`).
+//! 3. **Borrowing** (`rounds`): whatever still fits starts, beyond entitlements, and on reserved nodes if it can
+//!    finish or save there. Pools that are behind (`balances`) go first.
+//! 4. Such pools get `turns` for gangs beyond their entitlements, small workloads make way for gangs that need whole
+//!    nodes (`consolidation`), and `elastic` workloads take what is left.
 //!
 //! So owed capacity arrives because every blocked gang has its own search, no GPU stays idle because of step 3, and
 //! no preemption is wasted because each has a claim.
@@ -30,10 +31,10 @@
 
 mod arrivals;
 pub(crate) mod backlog;
+mod balances;
 mod candidates;
 mod claims;
 mod consolidation;
-mod credit_grants;
 mod earliest_start;
 mod earmarks;
 mod elastic;
@@ -43,15 +44,18 @@ pub(crate) mod fleet_usage;
 mod models;
 mod moves;
 mod node_market;
+mod non_preemptible;
 mod order;
 mod outlook;
 mod preemption;
 mod prospects;
+mod recovery;
 mod request;
 mod reservations;
 mod reserve;
 mod review;
 pub(crate) mod room;
+mod rounds;
 pub(crate) mod scale_up;
 mod serving;
 mod survey;
@@ -62,6 +66,7 @@ mod waits;
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use protocol::ids::{ClusterName, Uid, UnixMs, WorkloadKey};
 use protocol::sku::Sku;
@@ -73,17 +78,19 @@ use crate::placement::plan_cache::PlanCache;
 use crate::quarantine::TenantQuarantines;
 use crate::quota::division::binding_entitlements;
 use crate::quota::ledger::{Ledger, PoolAmounts};
+use crate::state::balances::Balances;
 use crate::state::planner_memory::PlannerMemory;
 use crate::state::{QueueEntry, State, Workload};
 use claims::ActiveClaims;
 use earmarks::Earmarks;
 use evaluations::EvaluationCache;
 use fleet_usage::{FleetUsage, fleet_usage};
+use non_preemptible::NonPreemptibleRows;
 use request::ClassId;
 use reservations::ActiveReservations;
 use review::Review;
 use room::Rooms;
-use turns::PoolProgress;
+use rounds::PoolProgress;
 use users::Users;
 
 /// One pass over all queues.
@@ -107,6 +114,9 @@ pub(crate) struct SchedulingPass<'a> {
     ledger: Ledger<'a>,
     /// Demand of each pool at the start.
     demands: PoolAmounts,
+    /// The balances now, still without their new rates.
+    balances: Rc<Balances>,
+    non_preemptible_rows: NonPreemptibleRows,
     /// Classes that no usable cluster could hold, if pools are configured.
     unplaceable: BTreeSet<ClassId>,
     /// The pools that have a queue, by name.
@@ -170,6 +180,12 @@ impl<'a> SchedulingPass<'a> {
         let has_facts = placer.targets.values().any(|target| target.facts().is_some());
         let has_arm = placer.targets.values().any(|target| target.profiles().has_arm());
         let has_gpu_taints = placer.targets.values().any(|target| target.profiles().has_gpu_taints());
+        let mut balances = memory.balances.at(context.now);
+        balances.follow(&state.pools);
+        let balances = Rc::new(balances);
+        let earmarks = Earmarks::restore(context, memory);
+        let mut reservations = ActiveReservations::restore(&mut placer.targets, context, &memory.reservations);
+        reservations.mark_earmarks(&mut placer.targets, earmarks.iter(state));
         Self {
             context,
             capacity,
@@ -184,11 +200,13 @@ impl<'a> SchedulingPass<'a> {
             demands,
             unplaceable,
             pools: PoolProgress::of_all(context, memory),
-            users: Users::new(context, memory),
+            users: Users::new(context, memory, Rc::clone(&balances)),
+            balances,
+            non_preemptible_rows: NonPreemptibleRows::default(),
             rooms,
-            reservations: ActiveReservations::restore(&mut placer.targets, context, &memory.reservations),
+            reservations,
             claims: ActiveClaims::default(),
-            earmarks: Earmarks::restore(context, memory),
+            earmarks,
             review: Review::new(context, &placer.targets, memory.local.sweep.clone()),
             placer,
             evaluations: EvaluationCache::default(),
@@ -214,9 +232,11 @@ impl<'a> SchedulingPass<'a> {
         self.restore_claims();
         self.start_on_arrivals(&arrived);
         self.grow_serving(false);
+        self.pass_on_turns();
         self.serve_entitled();
         self.lend_idle_capacity();
         if !self.is_cut_short() {
+            self.give_turns();
             self.consolidate();
         }
         // Starting elsewhere makes a preemption needless, so these get only what nobody else wants.
@@ -247,6 +267,10 @@ impl<'a> SchedulingPass<'a> {
 
     pub(crate) fn finish(mut self) -> PassOutcome {
         self.remember_blocked();
+        // From then on others may use the nodes again.
+        if let Some(at) = self.reservations.next_start().filter(|_| self.context.state.queue_length() > 1) {
+            self.plan_again_at(at);
+        }
         if let Some(at) = self.review.finish(self.context.now, !self.next.blocked_pools.is_empty()) {
             self.plan_again_at(at);
         }

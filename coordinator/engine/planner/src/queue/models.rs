@@ -77,6 +77,7 @@ impl<'a> SchedulingPass<'a> {
         let mut models: Vec<Sku> = all.filter(|sku| sku.is_whole_gpu()).cloned().collect();
         models.sort();
         models.dedup();
+        models.retain(|model| !self.context.state.is_named_only(model));
         models
     }
 

@@ -25,8 +25,7 @@ use crate::placement::fit::{BestFit, Fit, GroupAssignment, fit};
 use crate::placement::free_capacity::FreeCapacity;
 use crate::placement::gpu_taints::keep_off_gpu_nodes;
 use crate::placement::obstacles::obstacle_to_cluster;
-use crate::quota::ledger::NOTHING;
-use crate::quota::reclaim::Rights;
+use crate::quota::reclaim::{Released, Rights};
 use crate::requirements::Requirements;
 use crate::state::Workload;
 use crate::state::attained_service::size_of_gang;
@@ -228,7 +227,7 @@ impl<'a> SchedulingPass<'a> {
         let PlanContext { state, now } = self.context;
         let rights = Rights::new(state, &self.ledger, request.workload, false, now);
         pick.workload.pool != request.class.pool
-            && rights.reason(pick.workload, &NOTHING).is_some_and(|reason| rights.frees_gpus(&reason))
+            && rights.reason(pick.workload, Released::nothing()).is_some_and(|reason| rights.frees_gpus(&reason))
     }
 
     /// Places a moved workload beside the gang and those that were placed before.
@@ -248,7 +247,9 @@ impl<'a> SchedulingPass<'a> {
                     false => self.fit_on_outlook(cluster, workload, &gang, &search.access),
                 };
                 self.placer.targets.at_mut(cluster).avoid_nothing(None);
-                Some((cluster, assignments?))
+                let assignments = assignments?;
+                let is_certain = self.review.surveys.get(&cluster)?.finishing_on(&assignments).next().is_none();
+                is_certain.then_some((cluster, assignments))
             })?;
         let target = self.placer.targets.at(cluster);
         let placement = placements(target, &gang, &assignments);

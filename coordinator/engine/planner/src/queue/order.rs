@@ -1,18 +1,21 @@
-//! The order in which queued workloads are handled: first the pool that uses the smallest part of its entitlement,
-//! and in it the first workload of its queue. The same pool is next until one of its workloads gets capacity. In a
-//! fair-share pool each user has a lane, and the same applies to these.
+//! The order in which queued workloads are handled: first the pool that uses the smallest part of its entitlement, or
+//! for borrowing the one that is furthest behind, and in it the first workload of its queue. The same pool is next until
+//! one of its workloads gets capacity. In a fair-share pool each user has a lane, and the same applies to these.
 //!
 //! Only the first workload of each equivalence class has a turn, until the caller asks for the next one. So a round
 //! costs nothing for the rest of a class that does not fit.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use protocol::ids::PoolName;
 
+use super::balances::ahead_ms;
 use super::users::{Standing, Users};
 use crate::quota::ledger::Ledger;
 use crate::quota::ratio::Ratio;
+use crate::state::balances::Balances;
 use crate::state::{EquivalenceClass, PoolClasses, QueueKey, State, Tenant};
 
 /// A workload whose turn it is.
@@ -26,17 +29,23 @@ pub(super) struct Queued<'a> {
 
 /// The rank of a pool among those with queued workloads. The lowest is next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Turn {
+pub(super) struct PoolRank {
+    /// How far ahead the pool is. It counts only for borrowing.
+    ahead_ms: i128,
     /// Which part of its entitlement the pool uses.
     ratio: Ratio,
     /// The submission number of its queue's first workload at the start of the plan.
     first: u64,
 }
 
-impl Turn {
-    pub(super) fn of(state: &State, ledger: &Ledger<'_>, pool: &PoolName) -> Self {
+impl PoolRank {
+    pub(super) fn of(state: &State, ledger: &Ledger<'_>, balances: Option<&Balances>, pool: &PoolName) -> Self {
         let first = state.usage(pool).and_then(|usage| usage.queue.get_min());
-        Self { ratio: ledger.ratio(pool), first: first.map_or(u64::MAX, |(key, _)| key.order()) }
+        Self {
+            ahead_ms: balances.map_or(0, |balances| ahead_ms(balances, ledger, pool)),
+            ratio: ledger.ratio(pool),
+            first: first.map_or(u64::MAX, |(key, _)| key.order()),
+        }
     }
 }
 
@@ -111,7 +120,10 @@ pub(super) struct PoolQueues<'a> {
     /// In the order of the pools' names.
     queues: Vec<Option<PoolQueue<'a>>>,
     /// The queues that are not at their end, each with its index. The first is that of the last workload.
-    order: BTreeSet<(Turn, usize)>,
+    order: BTreeSet<(PoolRank, usize)>,
+    state: &'a State,
+    /// `None` in the round of entitled work.
+    balances: Option<Rc<Balances>>,
 }
 
 impl<'a> PoolQueues<'a> {
@@ -120,12 +132,14 @@ impl<'a> PoolQueues<'a> {
         state: &'a State,
         ledger: &Ledger<'_>,
         users: &Users<'_>,
+        balances: Option<Rc<Balances>>,
         takes_part: impl Fn(usize) -> bool,
     ) -> Self {
-        let mut all = Self { queues: vec![], order: BTreeSet::new() };
+        let mut all = Self { queues: vec![], order: BTreeSet::new(), state, balances };
         for (index, (pool, classes)) in state.indices.equivalence_classes.by_pool().enumerate() {
             let queue = takes_part(index).then(|| PoolQueue::new(pool, classes, users));
-            all.order.extend(queue.as_ref().map(|_| (Turn::of(state, ledger, pool), index)));
+            let rank = queue.as_ref().map(|_| PoolRank::of(state, ledger, all.balances.as_deref(), pool));
+            all.order.extend(rank.map(|rank| (rank, index)));
             all.queues.push(queue);
         }
         all
@@ -150,8 +164,8 @@ impl<'a> PoolQueues<'a> {
         if !queue.others.is_empty() {
             queue.current.standing = users.standing(&class.pool, &class.tenant);
         }
-        if let Some((turn, pool)) = self.order.pop_first() {
-            self.order.insert((Turn { ratio: ledger.ratio(&class.pool), ..turn }, pool));
+        if let Some((_, pool)) = self.order.pop_first() {
+            self.order.insert((PoolRank::of(self.state, ledger, self.balances.as_deref(), &class.pool), pool));
         }
     }
 }

@@ -2,14 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use protocol::ids::PoolName;
+use protocol::ids::{PoolName, UnixMs};
 use protocol::workload::Preemptible;
 
 use super::SchedulingPass;
 use super::order::Queued;
+use super::reservations::ReservationAccess;
 use crate::quota::ledger::NOTHING;
-use crate::state::reasons::{Borrower, WaitRule};
+use crate::state::reasons::{Borrower, WaitDetail, WaitRule, Waiting};
+use crate::state::usage::total;
 use crate::state::{QueueEntry, QueueKey};
+
+/// The most workloads that a detail names.
+const NAMED_WORKLOADS: usize = 3;
 
 /// A preemption that is not due yet.
 pub(super) struct ComingPreemption<'a> {
@@ -53,6 +58,33 @@ impl<'a> SchedulingPass<'a> {
         (!pools.is_empty()).then_some(ComingPreemption { rule, pools })
     }
 
+    /// Returns the further rules that decide when a gang starts. `turn` is when it gets one.
+    pub(super) fn details(&mut self, gang: &'a QueueEntry, waiting: &Waiting, turn: Option<UnixMs>) -> Vec<WaitDetail> {
+        let kept_until = self.claims.of(gang.uid).and_then(|claim| claim.stored.kept_until);
+        let mut details = Vec::from_iter(kept_until.map(|until| WaitDetail::KeepsNodes { until }));
+        details.extend(turn.map(|at| WaitDetail::Turn { at }));
+        let Ok(request) = self.request(gang) else { return details };
+        if request.admission.may_backfill()
+            && self.reservations.widens(&request.backfill_access, &ReservationAccess::ALL)
+        {
+            let mut fits = |access: &ReservationAccess| {
+                self.evaluate_clusters(&request, &request.gang, access).feasible().next().is_some()
+            };
+            details.extend(
+                (fits(&ReservationAccess::ALL) && !fits(&request.backfill_access)).then_some(WaitDetail::CannotSave),
+            );
+        }
+        if waiting.rule == Some(WaitRule::NoVictims) {
+            let clusters = self.placer.targets.values().filter(|target| request.permits(target));
+            let firm = clusters.flat_map(|target| target.live()).filter(|(workload, attempt)| {
+                workload.spec.preemptible == Preemptible::No && total(&attempt.placement).gpu_milli > 0
+            });
+            let workloads = Vec::from_iter(firm.take(NAMED_WORKLOADS).map(|(workload, _)| workload.key.to_string()));
+            details.extend((!workloads.is_empty()).then_some(WaitDetail::NonPreemptible { workloads }));
+        }
+        details
+    }
+
     /// Returns the rule that delays or prevents a preemption for a gang. If its victims are known, `lent` keeps only
     /// their pools.
     pub(super) fn preemption_rule(
@@ -66,7 +98,7 @@ impl<'a> SchedulingPass<'a> {
             return Some(rule);
         }
         if let Some(earmark) = self.earmarks.all.get(&gang.uid) {
-            return Some(WaitRule::MinRunTime { until: earmark.until });
+            return Some(WaitRule::MinRunTime { until: earmark.until }).filter(|_| !earmark.is_turn);
         }
         let pool = self.pool_index(gang).filter(|_| !lent.is_empty())?;
         let until = self.reclaims_from(pool, gang);

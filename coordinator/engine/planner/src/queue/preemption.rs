@@ -26,17 +26,17 @@ use super::order::Queued;
 use super::request::PlacementRequest;
 use super::reservations::ReservationAccess;
 use super::room::View;
-use super::turns::Next;
+use super::rounds::Next;
 use super::victims::{Failure, Kind, Pick, Query, Scope, VictimSet};
 use super::{PlanContext, SchedulingPass};
-use crate::commands::{PlannedEntitlements, Preemption, Shrink, Victim};
+use crate::commands::{PlannedEntitlements, Preemption, PreemptionBasis, Shrink, Victim};
 use crate::level::Level;
 use crate::placement::clusters::{ModelOrder, TargetCluster};
 use crate::placement::evaluation::placements;
 use crate::placement::price::affordable_gangs;
 use crate::placement::zones::{in_zone, needs_one_zone};
 use crate::quota::ledger::NOTHING;
-use crate::quota::reclaim::Rights;
+use crate::quota::reclaim::{Released, Rights};
 use crate::state::planner_memory::{Claim, Earmark};
 use crate::state::{Workload, main_group};
 
@@ -77,7 +77,10 @@ impl<'a> SchedulingPass<'a> {
                 return Next::SameClass;
             }
             self.review.progress.searched.insert(uid);
-            self.earmark(request.workload, found);
+            // A gang that finds no victims of its own pool keeps waiting for its turn.
+            if found.is_some() || self.earmarks.all.get(&uid).is_none_or(|earmark| !earmark.is_turn) {
+                self.earmark(request.workload, found);
+            }
         }
         let Some(until) = self.earmarks.all.get(&uid).map(|earmark| earmark.until) else {
             // The rest of its class has waited longer than a gang that was preempted.
@@ -97,7 +100,10 @@ impl<'a> SchedulingPass<'a> {
 
     fn can_borrow(&mut self, queued: Queued<'a>, request: &PlacementRequest<'a>) -> bool {
         let admission = request.admission.borrowing();
-        let needs_no_search = request.is_plain() && request.shares_searches() && admission.may_backfill();
+        let needs_no_search = request.is_plain()
+            && request.shares_searches()
+            && admission.may_backfill()
+            && !self.reservations.widens(&request.backfill_access, &ReservationAccess::ALL);
         self.may_fit_now(queued, false)
             && match self.allowed_models(request, admission) {
                 Ok(allowed) if needs_no_search && allowed.denied.is_empty() => self.may_fit_now(queued, true),
@@ -114,28 +120,24 @@ impl<'a> SchedulingPass<'a> {
         is_within: bool,
         is_ripe: bool,
     ) -> Option<VictimSet<'a>> {
-        let own_nodes = self.reservations.id_of(&request.class.pool);
         let may_backfill = request.admission.may_backfill();
-        let anywhere = match may_backfill || request.access.allows_node(Some(own_nodes)) {
-            true => ReservationAccess::All,
-            false => ReservationAccess::AllBut(own_nodes),
-        };
-        let overrides = is_ripe && self.reservations.deny_any(&request.access);
+        // Only the gangs ahead in its own pool keep their nodes from it.
+        let mut kept = self.reservations.ids_of(|gang| gang.pool == request.class.pool);
+        kept.retain(|id| !request.backfill_access.allows_node(Some(*id)));
+        let anywhere = ReservationAccess::AllBut(kept);
+        let overrides = is_ripe && self.reservations.widens(&request.access, &anywhere);
         let backfills = self.has_backfills(request) && self.is_owed(request);
         let scope = Scope {
             backfills,
-            spares_entitled: false,
-            overtakes: false,
-            only_attempts: false,
-            ignores_quota: false,
             own_pool: is_ripe,
             other_pools: is_ripe && !self.context.state.pools.is_unconfigured(),
+            ..Scope::default()
         };
         // A gang beyond the entitlement first tries to replace work of its own pool.
         let replacing = (!is_within && scope.other_pools).then_some(Scope { other_pools: false, ..scope });
         let mut searches = vec![];
         if is_within {
-            searches.push((None, if overrides && may_backfill { &anywhere } else { &request.access }));
+            searches.push((None, if overrides && may_backfill { &request.backfill_access } else { &request.access }));
         }
         for scope in replacing.into_iter().chain([scope]) {
             searches.push((Some(scope), &request.access));
@@ -144,6 +146,10 @@ impl<'a> SchedulingPass<'a> {
         if is_within && scope.other_pools {
             searches
                 .push((Some(Scope { overtakes: true, ..scope }), if overrides { &anywhere } else { &request.access }));
+        }
+        if is_within && scope.other_pools && self.needs_its_reservation(request) {
+            let scope = Scope { basis: PreemptionBasis::Reservation, ..scope };
+            searches.push((Some(scope), if overrides { &anywhere } else { &request.access }));
         }
         let room = self.rooms.of((queued.class, queued.position), &mut self.placer.targets, View::Healthy, 0);
         let clusters: Vec<usize> =
@@ -154,7 +160,7 @@ impl<'a> SchedulingPass<'a> {
                 break;
             }
             if scope.is_some_and(|scope| scope.overtakes) && !self.may_overtake(queued, request) {
-                break;
+                continue;
             }
             let mut found = self.cheapest_victims(request, &clusters, scope, access, false);
             if scope.is_some() && matches!(found, Err(Failure::Quota)) && self.survey_fleet() {
@@ -184,7 +190,7 @@ impl<'a> SchedulingPass<'a> {
     }
 
     /// Returns false if a gang would exceed its pool's entitlement whichever of the pool's workloads gave way.
-    fn could_be_entitled(&self, request: &PlacementRequest<'a>, scope: Scope) -> bool {
+    fn could_be_entitled(&self, request: &PlacementRequest<'a>, scope: Scope<'_>) -> bool {
         let PlanContext { state, now } = self.context;
         let rights = Rights::new(state, &self.ledger, request.workload, false, now);
         let mut released = Amounts::default();
@@ -220,12 +226,13 @@ impl<'a> SchedulingPass<'a> {
         &mut self,
         request: &PlacementRequest<'a>,
         clusters: &[usize],
-        scope: Option<Scope>,
+        scope: Option<Scope<'_>>,
         access: &ReservationAccess,
         moves: bool,
     ) -> Result<VictimSet<'a>, Failure> {
         let PlanContext { state, now } = self.context;
-        let rights = &Rights::new(state, &self.ledger, request.workload, moves, now);
+        let basis = scope.map(|scope| scope.basis).unwrap_or_default();
+        let rights = &Rights { basis, ..Rights::new(state, &self.ledger, request.workload, moves, now) };
         let mut failure = Failure::Capacity;
         let mut sets = vec![];
         for &cluster in clusters {
@@ -250,7 +257,19 @@ impl<'a> SchedulingPass<'a> {
                 .ledger
                 .claim_awaits_end_report(held, |resource| set.victims.iter().map(|pick| pick.held.of(resource)).sum())
         });
-        sets.into_iter().filter(is_guaranteed).min_by_key(|set| (set.loss(), self.last_end(set))).ok_or(failure)
+        sets.retain(is_guaranteed);
+        // Nothing is preempted in the hope of a declared end that the gang could not enforce.
+        sets.retain(|set| {
+            let mut finishing = self
+                .review
+                .surveys
+                .get(&set.cluster)
+                .into_iter()
+                .flat_map(|survey| survey.finishing_on(&set.assignments));
+            set.victims.is_empty()
+                || finishing.all(|other| !moves && rights.reason(other, Released::nothing()).is_some())
+        });
+        VictimSet::cheapest(sets, |set| self.last_end(set)).ok_or(failure)
     }
 
     /// Returns the last pending end on the nodes that a gang gets, and its workload.
@@ -330,12 +349,14 @@ impl<'a> SchedulingPass<'a> {
             // No command causes another plan, and the capacity may be free already.
             self.plan_again_at(now);
         } else {
-            self.preemptions.push(self.preemption(gang, &set.victims, moved));
+            self.preemptions.push(self.preemption(gang, set, moved));
         }
         let target = self.placer.targets.at(set.cluster);
         let held = would_hold(target, &request.gang, &set.assignments);
         let mut bypassed = self.bypassed(request, target, &set.assignments, &held);
-        bypassed.retain(|holder| !outranked.contains(&holder.uid));
+        let turn = (set.basis == PreemptionBasis::Turn).then(|| self.length_of_turn(request));
+        // A turn takes only the nodes of gangs that it outranks.
+        bypassed.retain(|holder| turn.is_none() && !outranked.contains(&holder.uid));
         let claim = Claim {
             uid: gang.uid,
             attempt: gang.next_attempt(),
@@ -348,13 +369,15 @@ impl<'a> SchedulingPass<'a> {
             unconfirmed,
             doubted_since: None,
             made_at,
+            turn,
+            kept_until: None,
         };
         self.stop_waiting(request);
         self.add_claim(gang, set.cluster, claim);
     }
 
     /// Replaces a gang's earmark by the result of a search, unless it has an earlier one in a cluster that was left out.
-    fn earmark(&mut self, gang: &'a Workload, found: Option<VictimSet<'a>>) {
+    pub(super) fn earmark(&mut self, gang: &'a Workload, found: Option<VictimSet<'a>>) {
         let until = found.as_ref().and_then(VictimSet::protected_until);
         let is_better = |earlier: &Arc<Earmark>| {
             let is_left_out =
@@ -364,21 +387,35 @@ impl<'a> SchedulingPass<'a> {
         if self.earmarks.all.get(&gang.uid).is_some_and(is_better) {
             return;
         }
-        self.earmarks.all.remove(&gang.uid);
-        let Some((set, until)) = found.zip(until) else { return };
+        let Some((set, until)) = found.zip(until) else {
+            // Workloads before it may now use its nodes.
+            if self.earmarks.all.contains_key(&gang.uid) {
+                self.plan_again_at(self.context.now);
+            }
+            return self.drop_earmark(gang.uid);
+        };
         for pick in set.victims.iter().filter(|pick| pick.protected_until().is_some()) {
             if let Some(survey) = self.review.surveys.get_mut(&pick.cluster) {
-                survey.candidates.skip(pick);
+                survey.candidates.skip_if_young(pick);
             }
         }
         let target = self.placer.targets.at(set.cluster);
         let rows = set.assignments.iter().flat_map(|assignment| assignment.nodes.keys());
         let nodes = rows.filter_map(|row| Some(target.node(*row)?.name.clone())).collect();
-        self.earmarks.insert(gang, Arc::new(Earmark { cluster: target.cluster.info.name.clone(), nodes, until }));
+        let is_turn = set.basis == PreemptionBasis::Turn;
+        self.earmarks
+            .insert(gang, Arc::new(Earmark { cluster: target.cluster.info.name.clone(), nodes, until, is_turn }));
+    }
+
+    pub(super) fn drop_earmark(&mut self, gang: Uid) {
+        if self.earmarks.all.remove(&gang).is_some() {
+            self.reservations.unmark_earmark(&mut self.placer.targets, gang);
+        }
     }
 
     /// Makes the command that preempts workloads for a gang. The picks of one workload are adjacent.
-    fn preemption(&self, by: &Workload, picks: &[Pick<'_>], moved: usize) -> Preemption {
+    fn preemption(&self, by: &Workload, set: &VictimSet<'_>, moved: usize) -> Preemption {
+        let picks = &set.victims;
         let state = self.context.state;
         let mut victims = vec![];
         let mut shrinks = vec![];
@@ -394,7 +431,10 @@ impl<'a> SchedulingPass<'a> {
             }
         }
         let entitlements = (state.level >= Level(7)).then(|| {
-            let pools: BTreeSet<_> = picks.iter().map(|pick| &pick.workload.pool).chain([&by.pool]).collect();
+            let mut pools: BTreeSet<_> = picks.iter().map(|pick| &pick.workload.pool).chain([&by.pool]).collect();
+            if state.level >= Level(8) {
+                pools.extend(pools.clone().into_iter().flat_map(|pool| state.pools.apart_from(pool, &by.pool)));
+            }
             let by_pool = pools.into_iter().map(|pool| (pool.clone(), self.ledger.entitled(pool).clone())).collect();
             PlannedEntitlements { version: state.pools.version, by_pool }
         });
@@ -409,6 +449,7 @@ impl<'a> SchedulingPass<'a> {
             fleet: self.ledger.fleet.clone(),
             clusters: self.usable.clone(),
             entitlements,
+            basis: set.basis,
         }
     }
 }

@@ -11,17 +11,24 @@ use super::request::PlacementRequest;
 use super::room::View;
 use super::survey::Survey;
 use super::{PlanContext, SchedulingPass};
+use crate::level::Level;
 use crate::quota::ledger::{Ledger, NOTHING};
-use crate::quota::reclaim::is_gpu;
-use crate::state::QueueEntry;
+use crate::quota::reclaim::{Rights, is_gpu};
 use crate::state::attained_service::step;
+use crate::state::{EquivalenceClass, QueueEntry};
 
 impl<'a> SchedulingPass<'a> {
     /// Returns the end of a gang's reclaim delay. The delays of a pool's gangs run side by side.
     pub(super) fn reclaims_from(&self, pool: usize, gang: &QueueEntry) -> UnixMs {
+        let PlanContext { state, now } = self.context;
+        if gang.is_retry && state.workload(&gang.key).is_some_and(|gang| gang.keeps_nodes_until(now).is_some()) {
+            return gang.since;
+        }
+        let delay_ms =
+            state.pools.reclaim_after(&gang.class.pool).map_or(self.memory.reclaim_after_ms, |delay| delay.0);
         let of_pool = self.pools[pool].blocked_since;
         let blocked = self.memory.blocked_since(gang.uid).map_or(of_pool, |own| own.min(of_pool));
-        UnixMs(blocked.max(gang.since).0.saturating_add(self.memory.reclaim_after_ms))
+        blocked.max(gang.since).plus(delay_ms)
     }
 
     /// Returns whether the budget allows a search for a gang.
@@ -51,7 +58,11 @@ impl<'a> SchedulingPass<'a> {
         let at_once = at_once
             || (is_within
                 && self.rooms.of((class, position), &mut self.placer.targets, outlook, version).may_hold(class));
-        if !(at_once || after_delay || (is_within && self.may_fit_without_borrowers(queued))) {
+        if let Some(at) = self.next_step_at(queued) {
+            self.plan_again_at(at);
+        }
+        let may_reclaim = |pass: &mut Self| pass.may_fit_without_borrowers(queued) || pass.lacks_reserved_model(class);
+        if !(at_once || after_delay || (is_within && may_reclaim(self))) {
             return false;
         }
         let Some(gang) = self.entry(queued) else { return false };
@@ -62,6 +73,46 @@ impl<'a> SchedulingPass<'a> {
         // The workloads behind these may be due although they are not.
         let is_special = gang.is_retry || self.earmarks.all.contains_key(&gang.uid);
         is_special || ((at_once || ripe_at <= self.context.now) && self.has_search(gang))
+    }
+
+    /// Returns when the next attempt of a gang's pool may give way for its attained service.
+    fn next_step_at(&self, queued: Queued<'a>) -> Option<UnixMs> {
+        let surveys = self.review.surveys.values().filter(|_| self.pools[queued.pool].gives_way);
+        surveys.filter_map(|survey| survey.candidates.of_pool(&queued.class.pool)?.next_step_at).min()
+    }
+
+    /// Returns the GPU model of a gang that is within its pool's reservation of that model.
+    fn reserved_model(&self, class: &EquivalenceClass) -> Option<Resource> {
+        let spec = self.context.state.pools.spec(&class.pool).filter(|_| self.context.state.level >= Level(8))?;
+        let [model] = &class.gang.iter().find(|group| group.each.gpu_milli > 0)?.skus[..] else { return None };
+        let model = Resource::Model(model.clone());
+        let wanted = self.ledger.will_hold(&class.pool, &model).saturating_add(class.total.gpu_milli);
+        (wanted <= spec.quota(&model).reservation).then_some(model)
+    }
+
+    /// Returns false if no idle GPUs of its model can keep such a gang from its reservation.
+    fn lacks_reserved_model(&self, class: &EquivalenceClass) -> bool {
+        let is_idle = |model| self.placer.targets.values().any(|target| target.initially_free().of(&model) > 0);
+        self.placer.targets.len() > 1 && self.reserved_model(class).is_some_and(is_idle)
+    }
+
+    /// Returns true if a gang is within its pool's reservation, and what pools have borrowed may not get it that:
+    ///
+    /// - Idle GPUs of its model, in clusters that it may not use, raise the entitlements of others.
+    /// - A borrower has shares of GPUs, so it may have to give up more than it has borrowed before a whole one is free.
+    pub(super) fn needs_its_reservation(&self, request: &PlacementRequest<'a>) -> bool {
+        let PlanContext { state, now } = self.context;
+        let is_idle_elsewhere = |model: Resource| {
+            self.placer
+                .targets
+                .values()
+                .any(|target| target.initially_free().of(&model) > 0 && !request.permits(target))
+        };
+        let mut pools = self.review.surveys.values().flat_map(|survey| &survey.candidates.pools);
+        self.reserved_model(request.class).is_some_and(is_idle_elsewhere)
+            || (state.level >= Level(8)
+                && pools.any(|pool| pool.borrows && pool.has_shares)
+                && Rights::new(state, &self.ledger, request.workload, false, now).is_guaranteed)
     }
 
     /// Returns whether a gang's pool may have victims for it at once, and after the reclaim delay.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use protocol::ids::{ClusterName, WorkloadName};
 use protocol::pool::Amounts;
-use protocol::workload::{Framework, GroupNeed};
+use protocol::workload::{Framework, GroupNeed, Preemptible};
 
 use super::SchedulingPass;
 use super::reservations::ReservationAccess;
@@ -41,6 +41,8 @@ pub(super) struct PlacementRequest<'a> {
     pub(super) admission: AdmissionRequest,
     /// The reserved nodes that it may use without any condition.
     pub(super) access: ReservationAccess,
+    /// The reserved nodes that it may use at all, if need be as a backfill.
+    pub(super) backfill_access: ReservationAccess,
 }
 
 impl PlacementRequest<'_> {
@@ -123,6 +125,15 @@ impl<'a> SchedulingPass<'a> {
         self.quarantines.add_to(&mut avoids, workload);
         let position = QueueKey::of(workload);
         let end = self.reservations.expected_end(self.context, workload);
+        let access = self.reservations.access(self.leads_pool(class, position).then_some(&class.pool), end);
+        let is_ahead_of = |gang: &Workload| gang.pool == class.pool && position <= QueueKey::of(gang);
+        let is_free = |id, gang: &Workload| is_ahead_of(gang) || access.lists(id);
+        let closed = self.reservations.closed_to(self.context, workload, is_free);
+        let access = access.without(&closed);
+        let backfill_access = match class.preemptible {
+            Preemptible::Yes => ReservationAccess::AllBut(closed),
+            Preemptible::No => access.clone(),
+        };
         Ok(self.insisting(PlacementRequest {
             workload,
             entry,
@@ -141,7 +152,8 @@ impl<'a> SchedulingPass<'a> {
                 end,
                 borrows: false,
             },
-            access: self.reservations.access(self.leads_pool(class, position).then_some(&class.pool), end),
+            access,
+            backfill_access,
         }))
     }
 
@@ -176,10 +188,20 @@ impl<'a> SchedulingPass<'a> {
     /// Calls `search` while the places are marked where a workload failed recently. If it could run nowhere else, it
     /// takes them last instead of avoiding them, except for refused nodes.
     pub(super) fn avoiding<T>(&mut self, request: &PlacementRequest<'a>, search: impl FnOnce(&mut Self) -> T) -> T {
-        if request.avoids.is_empty() {
+        self.avoiding_only(request, &request.avoids, search)
+    }
+
+    /// Does the same with other places than its own.
+    pub(super) fn avoiding_only<T>(
+        &mut self,
+        request: &PlacementRequest<'a>,
+        avoids: &AvoidedPlaces,
+        search: impl FnOnce(&mut Self) -> T,
+    ) -> T {
+        if avoids.is_empty() {
             return search(self);
         }
-        self.placer.targets.values_mut().for_each(|target| target.avoid(&request.avoids));
+        self.placer.targets.values_mut().for_each(|target| target.avoid(avoids));
         if !self.could_ever_fit(request) {
             self.placer.targets.values_mut().for_each(TargetCluster::avoid_less);
         }

@@ -1,22 +1,30 @@
 //! The nodes that are reserved for the first waiting gang of each pool (`reserve`), and who else may use them:
-//! workloads that end before the gang can start, and preemptible ones on condition that they end for it.
+//! workloads that end before the gang can start, and preemptible ones on condition that they end for it. No workload
+//! starts where it would have to end before it can finish or save. That goes for the nodes of `earmarks` too.
 //!
 //! Reservations are part of the planner's memory, and hold from the beginning of a plan.
 
 use std::borrow::Cow;
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
-use protocol::ids::{PoolName, UnixMs};
+use itertools::Itertools;
+use protocol::ids::{PoolName, Uid, UnixMs};
 
 use super::PlanContext;
-use super::estimates::longest_duration;
+use super::estimates::{longest_duration, time_to_progress};
 use crate::lifecycle::Phase;
 use crate::placement::clusters::{TargetCluster, TargetClusters};
 use crate::placement::fit::NodeFilter;
 use crate::placement::free_capacity::{AVOIDED, NodeClass, ReservationId};
 use crate::state::Workload;
-use crate::state::planner_memory::{Reservation, Reservations};
+use crate::state::planner_memory::{Earmark, Reservation, Reservations};
 use crate::state::reasons::Obstacle;
+
+/// The IDs of earmarks. Those of pools are lower, and other marks higher. Each divides the classes of nodes further, so
+/// only the earmarks that end first get one.
+const EARMARKS: Range<ReservationId> = 1 << 14..(1 << 14) + 256;
 
 /// A reservation during a plan.
 pub(super) struct ActiveReservation<'a> {
@@ -27,6 +35,15 @@ pub(super) struct ActiveReservation<'a> {
     pub(super) rows: Vec<u32>,
     /// Workloads that end by then may use the nodes. `None` if no estimate allows that.
     pub(super) backfill_until: Option<UnixMs>,
+    /// When the gang is expected to preempt, if that is sooner.
+    pub(super) preempts_at: Option<UnixMs>,
+}
+
+impl ActiveReservation<'_> {
+    /// Returns when its backfills are expected to be stopped.
+    fn stops_at(&self) -> Option<UnixMs> {
+        self.preempts_at.or(self.backfill_until)
+    }
 }
 
 /// The reservations of a plan.
@@ -34,6 +51,8 @@ pub(super) struct ActiveReservations<'a> {
     /// Sorted. A reservation's ID is the index of its pool, so nodes keep their marks from plan to plan.
     pools: Vec<&'a PoolName>,
     all: BTreeMap<ReservationId, ActiveReservation<'a>>,
+    /// The earmarks, as far as no reservation has their nodes.
+    earmarked: BTreeMap<ReservationId, ActiveReservation<'a>>,
     /// False if none allows backfill by estimate.
     has_estimates: bool,
 }
@@ -41,21 +60,34 @@ pub(super) struct ActiveReservations<'a> {
 /// The reserved nodes that a workload may use.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ReservationAccess {
+    /// Those of the listed pools. The nodes of earmarks are open, unless they are listed.
     Only(BTreeSet<ReservationId>),
-    AllBut(ReservationId),
-    All,
+    AllBut(BTreeSet<ReservationId>),
 }
 
 impl ReservationAccess {
     pub(super) const NONE: Self = Self::Only(BTreeSet::new());
+    pub(super) const ALL: Self = Self::AllBut(BTreeSet::new());
+
+    /// Returns true if it names a pool's reservation as allowed.
+    pub(super) fn lists(&self, id: ReservationId) -> bool {
+        id < EARMARKS.start && self.allows_node(Some(id))
+    }
+
+    /// Takes the closed earmarks out of an access that lists pools.
+    pub(super) fn without(mut self, closed: &BTreeSet<ReservationId>) -> Self {
+        if let Self::Only(listed) = &mut self {
+            listed.extend(closed.range(EARMARKS));
+        }
+        self
+    }
 
     /// Returns whether a node may be used that has this reservation, or none.
     pub(super) fn allows_node(&self, reservation: Option<ReservationId>) -> bool {
         reservation.is_none_or(|id| match self {
             _ if id == AVOIDED => false,
-            Self::Only(allowed) => allowed.contains(&id),
-            Self::AllBut(denied) => id != *denied,
-            Self::All => true,
+            Self::Only(listed) => listed.contains(&id) != EARMARKS.contains(&id),
+            Self::AllBut(denied) => !denied.contains(&id),
         })
     }
 }
@@ -75,8 +107,12 @@ impl<'a> ActiveReservations<'a> {
         remembered: &'a Reservations,
     ) -> Self {
         let PlanContext { state, now } = context;
-        let mut active =
-            Self { pools: state.pools.all().into_keys().collect(), all: BTreeMap::new(), has_estimates: false };
+        let mut active = Self {
+            pools: state.pools.all().into_keys().collect(),
+            all: BTreeMap::new(),
+            earmarked: BTreeMap::new(),
+            has_estimates: false,
+        };
         let mut marks = vec![vec![]; targets.len()];
         for (uid, stored) in remembered {
             let is_ready = |gang: &&Workload| {
@@ -98,12 +134,56 @@ impl<'a> ActiveReservations<'a> {
             rows.iter().for_each(|row| marks[*row as usize] = Some(id));
             let backfill_until = stored.start.filter(|start| *start > now);
             active.has_estimates |= backfill_until.is_some();
-            active
-                .all
-                .insert(id, ActiveReservation { holder, stored: Cow::Borrowed(stored), cluster, rows, backfill_until });
+            active.all.insert(
+                id,
+                ActiveReservation {
+                    holder,
+                    stored: Cow::Borrowed(stored),
+                    cluster,
+                    rows,
+                    backfill_until,
+                    preempts_at: None,
+                },
+            );
         }
         targets.values_mut().zip(marks).for_each(|(target, marks)| target.free_capacity.set_marks(&marks));
         active
+    }
+
+    /// Marks the nodes of earmarks that have no reservation.
+    pub(super) fn mark_earmarks<'e>(
+        &mut self,
+        targets: &mut TargetClusters<'a>,
+        earmarks: impl Iterator<Item = (&'a Workload, &'e Earmark)>,
+    ) {
+        let first = earmarks.k_smallest_by_key(EARMARKS.len(), |(gang, earmark)| (earmark.until, gang.uid));
+        for (id, (holder, earmark)) in EARMARKS.zip(first) {
+            let Some(cluster) = targets.index_of(&earmark.cluster) else { continue };
+            let target = targets.at_mut(cluster);
+            let open = target.node_rows();
+            let mut rows: Vec<u32> = earmark.nodes.iter().filter_map(|node| open.get(node).copied()).collect();
+            rows.retain(|row| target.free_capacity.reserved_for(*row).is_none());
+            rows.iter().for_each(|row| target.free_capacity.reserve_for(*row, Some(id)));
+            let stored = Cow::Owned(Reservation { start: None, cluster: earmark.cluster.clone(), nodes: vec![] });
+            let preempts_at = Some(earmark.until);
+            self.earmarked
+                .insert(id, ActiveReservation { holder, stored, cluster, rows, backfill_until: None, preempts_at });
+        }
+    }
+
+    /// Opens the nodes of a gang's earmark for the choice of its reservation, or marks those again that got none.
+    pub(super) fn open_earmark(&self, targets: &mut TargetClusters<'_>, gang: Uid, is_open: bool) {
+        for (id, active) in self.earmarked.iter().filter(|(_, active)| active.holder.uid == gang) {
+            let [from, to] = if is_open { [Some(*id), None] } else { [None, Some(*id)] };
+            replace_marks(targets, active, from, to);
+        }
+    }
+
+    /// Removes the marks of a gang's earmark.
+    pub(super) fn unmark_earmark(&mut self, targets: &mut TargetClusters<'_>, gang: Uid) {
+        for (id, active) in self.earmarked.extract_if(.., |_, active| active.holder.uid == gang) {
+            replace_marks(targets, &active, Some(id), None);
+        }
     }
 
     pub(super) fn id_of(&self, pool: &PoolName) -> ReservationId {
@@ -132,10 +212,12 @@ impl<'a> ActiveReservations<'a> {
         self.mark(targets, id);
     }
 
-    /// Lets only workloads that end by this time use a pool's reservation without a condition.
+    /// Notes when the holder of a pool's reservation preempts. Only workloads that end by then may use its nodes without
+    /// a condition.
     pub(super) fn limit_backfill(&mut self, pool: &PoolName, until: UnixMs) {
         if let Some(active) = self.all.get_mut(&self.id_of(pool)) {
             active.backfill_until = active.backfill_until.min(Some(until));
+            active.preempts_at = Some(until);
         }
     }
 
@@ -154,12 +236,7 @@ impl<'a> ActiveReservations<'a> {
     ) -> Option<ActiveReservation<'a>> {
         let id = self.id_of(pool);
         let active = self.all.remove(&id)?;
-        let capacity = &mut targets.at_mut(active.cluster).free_capacity;
-        for row in &active.rows {
-            if capacity.reserved_for(*row) == Some(id) {
-                capacity.reserve_for(*row, None);
-            }
-        }
+        replace_marks(targets, &active, Some(id), None);
         Some(active)
     }
 
@@ -177,8 +254,42 @@ impl<'a> ActiveReservations<'a> {
         ReservationAccess::Only(later.map(|(id, _)| *id).chain(pool.map(|pool| self.id_of(pool))).collect())
     }
 
-    pub(super) fn deny_any(&self, access: &ReservationAccess) -> bool {
-        self.all.keys().any(|id| !access.allows_node(Some(*id)))
+    /// Returns the reservations and earmarks whose gangs would stop a workload before it could finish or save.
+    /// `is_free` tells on whose nodes it would be no backfill.
+    pub(super) fn closed_to(
+        &self,
+        context: PlanContext<'_>,
+        workload: &Workload,
+        is_free: impl Fn(ReservationId, &Workload) -> bool,
+    ) -> BTreeSet<ReservationId> {
+        let time = LazyCell::new(|| time_to_progress(context.state, workload));
+        let is_closed = |active: &ActiveReservation<'_>| match (*time, active.stops_at()) {
+            (None, _) => true,
+            (Some(ms), at) => at.is_some_and(|at| context.now.plus(ms) > at),
+        };
+        let all = self.all.iter().chain(&self.earmarked).filter(|(id, active)| !is_free(**id, active.holder));
+        all.filter(|(_, active)| is_closed(active)).map(|(id, _)| *id).collect()
+    }
+
+    /// Returns when the first gang is expected to start.
+    pub(super) fn next_start(&self) -> Option<UnixMs> {
+        self.all.values().filter_map(ActiveReservation::stops_at).min()
+    }
+
+    /// Returns true if `wider` allows reserved nodes that `access` does not.
+    pub(super) fn widens(&self, access: &ReservationAccess, wider: &ReservationAccess) -> bool {
+        let mut all = self.all.keys().chain(self.earmarked.keys());
+        all.any(|id| !access.allows_node(Some(*id)) && wider.allows_node(Some(*id)))
+    }
+
+    /// Returns the reservations and earmarks of the gangs that meet a condition.
+    pub(super) fn ids_of(&self, condition: impl Fn(&Workload) -> bool) -> BTreeSet<ReservationId> {
+        self.all
+            .iter()
+            .chain(&self.earmarked)
+            .filter(|(_, active)| condition(active.holder))
+            .map(|(id, _)| *id)
+            .collect()
     }
 
     /// Returns the holder of a node's reservation, unless `access` allows that.
@@ -192,18 +303,32 @@ impl<'a> ActiveReservations<'a> {
         target: &TargetCluster<'_>,
         access: &ReservationAccess,
     ) -> impl Iterator<Item = &ActiveReservation<'a>> {
-        let denied = self.all.iter().filter(|(id, _)| !access.allows_node(Some(**id)));
+        let denied = self.all.iter().chain(&self.earmarked).filter(|(id, _)| !access.allows_node(Some(**id)));
         denied.map(|(_, active)| active).filter(|active| active.stored.cluster == target.cluster.info.name)
     }
 
     /// Returns the obstacle of a cluster that has such reservations.
     pub(super) fn obstacle(&self, target: &TargetCluster<'_>, access: &ReservationAccess) -> Option<Obstacle> {
         let first = self.denied(target, access).min_by_key(|active| active.holder.order)?;
-        Some(Obstacle::BehindOthers { first: first.holder.key.to_string(), until: first.backfill_until })
+        Some(Obstacle::BehindOthers { first: first.holder.key.to_string(), until: first.stops_at() })
     }
 
     /// Returns the reservations that the next plan restores.
     pub(super) fn to_remember(&self) -> Reservations {
         self.all.values().map(|active| (active.holder.uid, Reservation::clone(&active.stored))).collect()
+    }
+}
+
+fn replace_marks(
+    targets: &mut TargetClusters<'_>,
+    active: &ActiveReservation<'_>,
+    from: Option<ReservationId>,
+    to: Option<ReservationId>,
+) {
+    let capacity = &mut targets.at_mut(active.cluster).free_capacity;
+    for row in &active.rows {
+        if capacity.reserved_for(*row) == from {
+            capacity.reserve_for(*row, to);
+        }
     }
 }

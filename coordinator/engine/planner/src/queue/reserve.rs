@@ -37,8 +37,9 @@ impl<'a> SchedulingPass<'a> {
         }
         if (is_blocked || cluster.is_some()) && self.review.may_reserve(workload.uid, cluster) {
             self.choose_nodes(queued, request);
+            self.reservations.open_earmark(&mut self.placer.targets, workload.uid, false);
         }
-        let backfill_until = self.limit_backfill(queued, request);
+        let backfill_until = self.limit_backfill(queued, request, is_blocked);
         let gang = request.needs.clone();
         self.ledger.reserve(
             &workload.pool,
@@ -47,17 +48,24 @@ impl<'a> SchedulingPass<'a> {
     }
 
     /// Returns by when backfills must end. A gang that may soon preempt does not wait for the expected ends.
-    fn limit_backfill(&mut self, queued: Queued<'a>, request: &PlacementRequest<'a>) -> Option<UnixMs> {
-        let expected = self.reservations.of(request.workload)?.backfill_until?;
+    fn limit_backfill(
+        &mut self,
+        queued: Queued<'a>,
+        request: &PlacementRequest<'a>,
+        is_blocked: bool,
+    ) -> Option<UnixMs> {
+        let expected = self.reservations.of(request.workload)?.backfill_until;
         let earmark = self.earmarks.all.get(&request.workload.uid).map(|earmark| earmark.until);
         let preempts_at = earmark.unwrap_or_else(|| self.reclaims_from(queued.pool, request.entry));
-        let may_preempt = (self.context.now..expected).contains(&preempts_at)
-            && (self.pools[queued.pool].gives_way || self.ledger.has_borrowers());
+        let may_preempt = preempts_at > self.context.now
+            && expected.is_none_or(|expected| preempts_at < expected)
+            && (earmark.is_some()
+                || (is_blocked && (self.pools[queued.pool].gives_way || self.ledger.has_borrowers())));
         if !may_preempt {
-            return Some(expected);
+            return expected;
         }
         self.reservations.limit_backfill(&request.class.pool, preempts_at);
-        Some(preempts_at)
+        expected.and(Some(preempts_at))
     }
 
     /// Keeps, moves, makes or drops a gang's reservation of nodes.
@@ -81,6 +89,7 @@ impl<'a> SchedulingPass<'a> {
             return;
         }
         self.reservations.release(&mut self.placer.targets, &workload.pool);
+        self.reservations.open_earmark(&mut self.placer.targets, workload.uid, true);
         let (cluster, start) = match (kept, self.earliest_start(queued, request, &gang)) {
             (Some(kept), Some(new)) if is_late && new.1.waits_for < kept.1.waits_for => new,
             (Some(kept), Some(new)) if !is_late && new.1.rank() < kept.1.rank() => new,
@@ -100,6 +109,7 @@ impl<'a> SchedulingPass<'a> {
             cluster,
             rows: start.rows,
             backfill_until,
+            preempts_at: None,
         };
         self.reservations.insert(&mut self.placer.targets, active);
     }

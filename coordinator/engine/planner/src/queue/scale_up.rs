@@ -16,12 +16,11 @@ use super::candidates::would_hold;
 use super::node_market::{Market, Quote, close, open};
 use super::order::{PoolQueues, Queued};
 use super::request::PlacementRequest;
-use super::turns::Next;
+use super::rounds::Next;
 use crate::autoscaling::{Arrivals, PossibleFleet};
 use crate::commands::{Scale, ScaleStep};
 use crate::placement::evaluation::allocate;
 use crate::state::reasons::{QuotaBound, Shortfall};
-use crate::state::usage::holds;
 use crate::state::{MAX_SCALE_UPS, ScaleUp, Workload};
 
 /// The outcome of the search for growth, for one gang.
@@ -97,7 +96,7 @@ impl<'a> SchedulingPass<'a> {
         for (arrivals, cluster, rows) in own_rows {
             self.review_scale_up(&mut purchases, arrivals, cluster, &rows);
         }
-        let mut queues = PoolQueues::new(state, &self.ledger, &self.users, |_| true);
+        let mut queues = PoolQueues::new(state, &self.ledger, &self.users, None, |_| true);
         while purchases.result.prospect.is_none()
             && let Some(queued) = queues.next()
         {
@@ -111,13 +110,14 @@ impl<'a> SchedulingPass<'a> {
     /// Leaves their nodes and quota to the gangs that have claims.
     fn exclude_claims(&mut self, purchases: &mut Purchases<'_, 'a>) {
         let memory = self.memory;
-        for claim in &memory.claims {
+        // A failed gang that keeps some nodes may need new ones for the rest.
+        for claim in memory.claims.iter().filter(|claim| claim.kept_until.is_none()) {
             let Some(gang) = self.context.state.workload_by_uid(claim.uid) else { continue };
             let Some(target) = self.placer.targets.get_mut(&claim.cluster) else { continue };
             let rows = target.node_rows();
             let shares = claim.placement.iter().flat_map(|group| &group.nodes);
             close(&mut target.free_capacity, shares.filter_map(|share| rows.get(&share.node).copied()));
-            self.ledger.claim(gang, &holds(&claim.placement));
+            self.ledger.claim(gang, &gang.holds(&claim.placement));
             self.placed.insert(gang.uid);
             purchases.note(gang, || Prospect::StartsSooner);
         }

@@ -4,11 +4,14 @@
 //! The log and the frames learn of an end at different times, and no frame says which ends it includes. So all
 //! recent and pending ends are added to the free capacity, but a node never gets more than the staying attempts leave.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use protocol::control::GroupPlacement;
 use protocol::ids::{Uid, UnixMs};
+use protocol::pool::PoolSpec;
 use protocol::resources::Resources;
+use protocol::workload::Preemptible;
 
 use super::claims::slow_from;
 use super::fleet_usage::is_usable;
@@ -17,10 +20,11 @@ use super::{PlanContext, SchedulingPass};
 use crate::capacity::NodeCapacity;
 use crate::lifecycle::Phase;
 use crate::placement::clusters::TargetCluster;
-use crate::placement::fit::packing_order;
+use crate::placement::fit::{GroupAssignment, packing_order};
 use crate::placement::free_capacity::{FreeCapacity, NewNode};
 use crate::placement::free_resources::{DEVICE, FreeResources};
 use crate::placement::plan_cache::{NodeRows, free_after_attempts};
+use crate::quota::ledger::Ledger;
 use crate::state::{Attempt, Workload};
 
 /// How long after its grace period an attempt is still expected to end, in ms. Then others are preempted instead.
@@ -81,6 +85,10 @@ pub(super) struct Survey<'a> {
     pub(super) rows: Arc<NodeRows>,
     nodes: &'a [NodeCapacity],
     uses: Vec<NodeUse>,
+    /// When the first attempt that counts as ending becomes a candidate again, if it still runs.
+    next_overrun: Option<UnixMs>,
+    /// The workloads that only count as ending because of their declared ends, by the rows of their nodes.
+    finishing: BTreeMap<u32, Vec<&'a Workload>>,
 }
 
 /// Returns the rows of a group's open nodes, each with its number of members.
@@ -118,6 +126,8 @@ impl<'a> SchedulingPass<'a> {
             rows: target.node_rows(),
             nodes: target.nodes(),
             uses: vec![NodeUse::default(); target.nodes().len()],
+            next_overrun: None,
+            finishing: BTreeMap::new(),
         };
         let mut claims = vec![];
         for claim in self.claims.iter().filter(|claim| claim.cluster == cluster) {
@@ -127,7 +137,10 @@ impl<'a> SchedulingPass<'a> {
         for binding in self.bindings.iter().filter(|binding| binding.cluster == target.cluster.info.name) {
             binding.placement.iter().for_each(|group| survey.count_staying(group, true));
         }
-        survey.add_attempts(target, self.context);
+        survey.add_attempts(target, self.context, &self.ledger);
+        if let Some(at) = survey.next_overrun {
+            self.plan_again_at(at);
+        }
         for (gang, claim) in claims {
             let target = self.placer.targets.at(cluster);
             let is_covered = survey.occupy(target, gang, &claim.placement);
@@ -144,7 +157,7 @@ impl<'a> SchedulingPass<'a> {
                 Some(deadline) => self.plan_again_at(deadline),
             }
         }
-        survey.candidates.index(survey.nodes.len(), &self.ledger);
+        survey.candidates.index(survey.nodes.len(), &self.ledger, &self.balances);
         survey.reclaimable = (!state.pools.is_unconfigured()).then(|| survey.without_borrowers());
         survey.reclaimable_gpus = survey.reclaimable.as_ref().map_or(0, gpus_of);
         self.review.surveys.insert(cluster, survey);
@@ -152,16 +165,27 @@ impl<'a> SchedulingPass<'a> {
 }
 
 impl<'a> Survey<'a> {
-    fn add_attempts(&mut self, target: &TargetCluster<'a>, context: PlanContext<'a>) {
+    fn add_attempts(&mut self, target: &TargetCluster<'a>, context: PlanContext<'a>, ledger: &Ledger<'_>) {
         let PlanContext { state, now } = context;
         let mut ending = vec![];
+        let mut finishing = vec![];
         for (workload, attempt) in target.live() {
             attempt.held().for_each(|group| self.count_staying(group, false));
-            self.candidates.add_attempt(target, &self.rows, workload, attempt, context);
+            match ends_in_time(context, ledger, workload, attempt) {
+                Some(end) => finishing.push((workload, attempt, end)),
+                None => self.candidates.add_attempt(target, &self.rows, workload, attempt, context),
+            }
             ending.extend(expected_exit(workload, attempt, now).map(|end| (workload, attempt, end)));
         }
         for (workload, attempt, end) in ending {
             self.vacate(target, workload, attempt.ending(), Some(end));
+        }
+        for (workload, attempt, end) in finishing {
+            self.vacate(target, workload, &attempt.placement, Some(end));
+            for (row, _) in attempt.placement.iter().flat_map(|group| on_rows(&self.rows, group)) {
+                self.finishing.entry(row).or_default().push(workload);
+            }
+            self.next_overrun = self.next_overrun.into_iter().chain([end]).min();
         }
         let framed_at = UnixMs(now.0.saturating_sub(target.frame.map_or(0, |frame| frame.age_ms)));
         let rows = Arc::clone(&self.rows);
@@ -227,6 +251,21 @@ impl<'a> Survey<'a> {
     pub(super) fn preempt(&mut self, target: &TargetCluster<'_>, pick: &Pick<'_>, end: Option<UnixMs>) {
         self.candidates.take(pick);
         self.vacate(target, pick.workload, &*pick.members, end);
+    }
+
+    /// Returns the workloads on whose declared ends a placement may count. They may run for longer.
+    pub(super) fn finishing_on<'s>(
+        &'s self,
+        assignments: &'s [GroupAssignment],
+    ) -> impl Iterator<Item = &'a Workload> + 's {
+        let rows = assignments.iter().flat_map(|assignment| assignment.nodes.keys());
+        rows.filter_map(|row| self.finishing.get(row)).flatten().copied()
+    }
+
+    /// Frees the capacity of a claim, for a search of its own gang.
+    pub(super) fn withdraw(&mut self, target: &TargetCluster<'_>, gang: &Workload, placement: &[GroupPlacement]) {
+        self.candidates.skip_claim(gang.uid);
+        self.vacate(target, gang, placement, None);
     }
 
     /// Takes the capacity of a binding or a claim. Returns false if some of it will not be free.
@@ -305,6 +344,20 @@ impl<'a> Survey<'a> {
         });
         FreeCapacity::new(nodes)
     }
+}
+
+/// Returns the declared end of an attempt that could be preempted, but would not be gone any sooner.
+fn ends_in_time(
+    context: PlanContext<'_>,
+    ledger: &Ledger<'_>,
+    workload: &Workload,
+    attempt: &Attempt,
+) -> Option<UnixMs> {
+    let end = workload.ends_within_grace_period(attempt, context.now)?;
+    let may_be_victim = !attempt.decision.bypassed.is_empty()
+        || ledger.borrows(&workload.pool)
+        || context.state.pools.spec(&workload.pool).is_some_and(PoolSpec::gives_way_within);
+    (may_be_victim && attempt.stop.is_none() && workload.spec.preemptible == Preemptible::Yes).then_some(end)
 }
 
 fn gpus_of(capacity: &FreeCapacity) -> u64 {

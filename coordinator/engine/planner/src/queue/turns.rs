@@ -1,372 +1,237 @@
-//! The two rounds of a pass: work within its entitlement, then whatever can borrow the rest.
+//! Turns. A gang beyond its pool's entitlement would never start while all other pools use theirs. So the first gang of
+//! a pool that is behind may replace workloads of pools that are ahead of it, beyond their reservations, once these
+//! have had their own turns (`state::turns`).
+//!
+//! Balances change slowly, so turns are decided at fixed times, and when the victims of an earmark are due.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::rc::Rc;
 
 use protocol::ids::{PoolName, UnixMs};
-use protocol::pool::{Amounts, PoolSpec, Resource};
+use protocol::pool::{Amounts, Resource};
+use protocol::resources::Span;
 use protocol::workload::Preemptible;
 
-use super::candidates::Miss;
-use super::order::{PoolQueues, Queued, Turn};
-use super::request::PlacementRequest;
-use super::room::View;
+use super::balances::behind_ms;
+use super::request::{ClassId, PlacementRequest};
+use super::reservations::ReservationAccess;
+use super::victims::{Scope, VictimSet};
 use super::{PlanContext, SchedulingPass};
-use crate::lifecycle::Phase;
-use crate::quota::admission::AdmissionRequest;
+use crate::commands::PreemptionBasis;
+use crate::level::Level;
 use crate::quota::ledger::NOTHING;
-use crate::state::planner_memory::PlannerMemory;
-use crate::state::reasons::{Shortfall, WaitCause};
-use crate::state::usage::{holds, needs};
-use crate::state::{EquivalenceClass, QueueEntry, QueueKey, Tenant};
+use crate::state::QueueEntry;
+use crate::state::balances::Balances;
+use crate::state::turns::TURN_MS;
+use crate::state::usage::needs;
 
-/// The progress of a pass in one pool's queue.
-pub(super) struct PoolProgress<'a> {
-    pub(super) name: &'a PoolName,
-    /// Whether its gangs may get quota from its running workloads.
-    pub(super) gives_way: bool,
-    /// Since when it has had blocked gangs, if it has any now.
-    pub(super) blocked_since: UnixMs,
-    is_blocked: bool,
-    /// The position of the gang that had its reservation at the start, and whether that has had its turn.
-    holder: Option<(QueueKey, bool)>,
-    /// Whether one of its gangs has reserved quota.
-    has_first: bool,
-    /// The GPUs that it is entitled to, and the unused part of them, as of a number of decisions.
-    gpus: Option<(usize, u64, u64)>,
-    /// Whether it had a reservation of a GPU model left then.
-    has_unused_models: bool,
-    /// Whether a gang may fit that its entitlement does not hold.
-    pub(super) wants_more: bool,
-    /// The needs of its gangs that have earmarks.
-    pub(super) earmarked: Amounts,
-    /// The fewest GPUs that its entitlement did not hold beside the gangs ahead.
-    excessive_gpus: u64,
-    /// Whether one of its gangs needs no victims, because it can borrow in the second round.
-    pub(super) can_borrow: bool,
-    /// The fewest GPUs that it was not allowed to borrow.
-    denied_gpus: u64,
-    /// Whether this plan preempts for it. Then it borrows nothing, or the preemption would be refused.
-    pub(super) preempts: bool,
+/// The time between two decisions, in ms.
+const INTERVAL_MS: u64 = 10 * 60_000;
+/// For how much of a turn a pool's balance must pay in advance, and by how much it must be behind the pools of its
+/// victims, in ms. A pool that had to save for a whole turn would always be behind, and never ahead.
+const LEAD_MS: u64 = TURN_MS / 4;
+/// The same distance for a pool that holds its entitlement already. It catches up by borrowing first, which loses no work.
+const SERVED_LEAD_MS: u64 = 3 * TURN_MS;
+/// The longest turn that a balance buys, in ms.
+const MAX_TURN_MS: u64 = 3 * TURN_MS;
+/// How many classes of a queue are considered.
+const FIRST_CLASSES: usize = 16;
+/// The most gangs that get a search at one decision: those of the pools that are furthest behind.
+const SEARCHES: usize = 16;
+/// The most decisions that an explanation looks ahead: about a week.
+const EXPLAINED_DECISIONS: u64 = 1_024;
+
+/// The first gang of a pool, and what it lacks.
+struct Applicant<'a> {
+    gang: &'a QueueEntry,
+    resource: Resource,
+    /// By how much its pool would exceed its entitlement.
+    lacking: u64,
 }
 
-impl<'a> PoolProgress<'a> {
-    pub(super) fn of_all(PlanContext { state, now }: PlanContext<'a>, memory: &PlannerMemory) -> Vec<Self> {
-        let claimants = memory.claims.iter().filter_map(|claim| state.workload_by_uid(claim.uid));
-        let claiming: BTreeSet<&PoolName> = claimants.map(|workload| &workload.pool).collect();
-        let elastic: BTreeSet<&PoolName> = state.elastic().map(|(workload, _)| &workload.pool).collect();
-        let all = state.indices.equivalence_classes.by_pool().map(|(name, _)| Self {
-            name,
-            gives_way: claiming.contains(name)
-                || elastic.contains(name)
-                || state.pools.spec(name).is_some_and(PoolSpec::gives_way_within),
-            blocked_since: memory.blocked_pools.get(name).copied().unwrap_or(now),
-            is_blocked: claiming.contains(name),
-            holder: None,
-            has_first: false,
-            gpus: None,
-            has_unused_models: false,
-            wants_more: false,
-            earmarked: Amounts::default(),
-            excessive_gpus: u64::MAX,
-            can_borrow: false,
-            denied_gpus: u64::MAX,
-            preempts: false,
-        });
-        all.collect()
-    }
-}
-
-/// Who follows a turn.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Next {
-    /// The rest of the workload's class may get capacity.
-    SameClass,
-    /// It has to wait like the workload.
-    OtherClass,
+fn next_decision(after: UnixMs) -> UnixMs {
+    UnixMs((after.0 / INTERVAL_MS + 1).saturating_mul(INTERVAL_MS))
 }
 
 impl<'a> SchedulingPass<'a> {
-    /// Places the gangs that fit their pools' entitlements, and makes room for those that are blocked.
-    pub(super) fn serve_entitled(&mut self) {
-        let state = self.context.state;
-        // Gangs with reservations go first, so that nobody is backfilled on nodes that have just become enough.
-        let mut holders = vec![];
-        for (index, (name, classes)) in state.indices.equivalence_classes.by_pool().enumerate() {
-            let Some(holder) = self.reservations.holder_in(name).map(QueueKey::of) else { continue };
-            self.pools[index].holder = Some((holder, false));
-            if !self.users.share(name) && classes.heads.get_min().is_none_or(|(first, _)| !first.outranks(&holder)) {
-                holders.push((Turn::of(state, &self.ledger, name), index));
-            }
-        }
-        holders.sort_unstable();
-        holders.into_iter().for_each(|(_, pool)| self.serve_holder(pool));
-        self.round(
-            |_| true,
-            |pass, queued| {
-                let Some((holder, had_turn)) = pass.pools[queued.pool].holder else { return pass.serve(queued) };
-                if !had_turn && (queued.position == holder || !pass.leads_pool(queued.class, queued.position)) {
-                    pass.serve_holder(queued.pool);
-                }
-                if queued.position == holder { Next::SameClass } else { pass.serve(queued) }
-            },
-        );
-    }
-
-    /// Places the gangs that fit into the remaining capacity, whatever their pools are entitled to.
-    pub(super) fn lend_idle_capacity(&mut self) {
-        self.round(
-            |pool| pool.wants_more && !pool.preempts,
-            |pass, queued| {
-                if queued.class.total.gpu_milli >= pass.pools[queued.pool].denied_gpus
-                    || !pass.may_fit_now(queued, false)
-                {
-                    return Next::OtherClass;
-                }
-                pass.with_request(queued, |pass, request| {
-                    match pass.place(request, request.admission.borrowing()) {
-                        Ok(()) => return Next::SameClass,
-                        Err(Miss::Quota(short))
-                            if short.resource == Resource::Gpu && request.admission.may_backfill() =>
-                        {
-                            pass.pools[queued.pool].denied_gpus = short.needs;
-                        }
-                        Err(_) => _ = pass.may_fit_now(queued, true),
-                    }
-                    Next::OtherClass
-                })
-            },
-        );
-    }
-
-    fn round(&mut self, takes_part: fn(&PoolProgress<'_>) -> bool, turn: impl Fn(&mut Self, Queued<'a>) -> Next) {
-        if self.placer.targets.is_empty() {
-            return;
-        }
-        let mut queues =
-            PoolQueues::new(self.context.state, &self.ledger, &self.users, |pool| takes_part(&self.pools[pool]));
-        while !self.is_cut_short()
-            && let Some(queued) = queues.next()
+    /// Gives the rest of a turn whose gang has finished to the next gang of its pool, if that needs no victims. Otherwise
+    /// others would start on its nodes, only to be preempted for the next turn.
+    pub(super) fn pass_on_turns(&mut self) {
+        let PlanContext { state, now } = self.context;
+        for (uid, (pool, until)) in
+            self.memory.local.turns.iter().filter(|(_, (_, until))| *until > now.plus(INTERVAL_MS))
         {
-            if turn(self, queued) == Next::SameClass {
-                queues.continue_class(queued, &self.ledger, &self.users);
-            }
-        }
-    }
-
-    /// Gives the holder of a pool's reservation its turn. It loses the reservation unless it is still first.
-    fn serve_holder(&mut self, pool: usize) {
-        let PoolProgress { name, holder: Some((position, _)), .. } = self.pools[pool] else { return };
-        let Some(entry) = self.context.state.queue_entry(name, position).filter(|_| !self.is_cut_short()) else {
-            return;
-        };
-        self.pools[pool].holder = Some((position, true));
-        self.serve(Queued { pool, position, class: &entry.class });
-        if !self.pools[pool].has_first {
-            self.reservations.release(&mut self.placer.targets, name);
-        }
-    }
-
-    /// Takes a turn of the first round. In a long queue, most end before they look at the workload.
-    fn serve(&mut self, queued: Queued<'a>) -> Next {
-        let class = queued.class;
-        let (entitled, unused) = self.entitled_gpus(queued.pool);
-        let is_within = class.total.gpu_milli <= unused
-            || (self.pools[queued.pool].has_unused_models
-                && self.ledger.is_entitled_to(&class.pool, &needs(&class.gang), &NOTHING));
-        let may_fit = self.may_fit_now(queued, !is_within && self.rooms.last_free(class).is_none());
-        let pool = &mut self.pools[queued.pool];
-        pool.wants_more |= may_fit && !is_within;
-        // Whenever a GPU is free, thousands of gangs may fit on it.
-        let only_borrows = may_fit
-            && pool.has_first
-            && class.total.gpu_milli >= pool.excessive_gpus
-            && class.preemptible == Preemptible::Yes;
-        if only_borrows && (pool.can_borrow || !self.review.is_open()) && self.focus.is_none() {
-            return Next::OtherClass;
-        }
-        let may_be_first = !pool.has_first && class.total.gpu_milli <= entitled;
-        let may_reclaim = is_within || pool.gives_way;
-        let starts_delay = may_reclaim && !pool.is_blocked;
-        if self.waits_for_guarantee(queued) {
-            return Next::OtherClass;
-        }
-        if !(may_fit && is_within) {
-            if is_within {
-                self.mark_contended(queued);
-            }
-            let matters = ((may_be_first || starts_delay) && self.is_placeable(queued))
-                || (may_reclaim && self.may_get_claim(queued, is_within));
-            if !matters {
-                return Next::OtherClass;
-            }
-        }
-        self.with_request(queued, |pass, request| {
-            if may_fit {
-                // The pool's backfills for this gang go on as borrowers, since it does not need their nodes.
-                let borrows = pass.has_backfills(request) && !pass.pools[queued.pool].preempts && pass.is_owed(request);
-                match pass.place(request, AdmissionRequest { borrows, ..request.admission }) {
-                    Ok(()) => return Next::SameClass,
-                    Err(Miss::Room { other_models: false }) => pass.mark_contended(queued),
-                    Err(miss) => {
-                        let pool = &mut pass.pools[queued.pool];
-                        pool.wants_more = true;
-                        if let Miss::Quota(Shortfall { resource: Resource::Gpu, kept: 1.., needs, .. }) = miss {
-                            pool.excessive_gpus = pool.excessive_gpus.min(needs);
-                        }
-                    }
+            match state.workload_by_uid(*uid).filter(|gang| !gang.phase.is_terminal()) {
+                Some(gang) if gang.live_attempt().is_some() => {
+                    _ = self.next.local.turns.insert(*uid, (pool.clone(), *until))
                 }
-                pass.may_fit_now(queued, true);
+                Some(_) => {}
+                None => _ = self.pass_on(pool, Span(until.0 - now.0)),
             }
-            if pass.is_placeable(queued) { pass.unblock(queued, request) } else { Next::OtherClass }
+        }
+    }
+
+    fn pass_on(&mut self, pool: &PoolName, rest: Span) -> Option<()> {
+        let balances = Rc::clone(&self.balances);
+        let pool = self.pools.binary_search_by(|queue| queue.name.cmp(pool)).ok()?;
+        let applicant = self.applicant(pool).filter(|applicant| self.can_pay(&balances, applicant))?;
+        let request = self.request(applicant.gang).ok()?;
+        let set = self.victims_of_turn(&request, &applicant, &balances, false)?;
+        self.claim(&request, &set, 0);
+        self.claims.amend(applicant.gang.uid, |claim| claim.turn = Some(rest));
+        Some(())
+    }
+
+    /// Makes room for the gangs that are due a turn, or earmarks nodes for them.
+    pub(super) fn give_turns(&mut self) {
+        let PlanContext { state, now } = self.context;
+        if state.pools.is_unconfigured() || state.level < Level(8) || self.focus.is_some() {
+            return;
+        }
+        let decided_at = *self.next.local.turns_decided_at.get_or_insert(now);
+        let earmarked = self.earmarks.all.iter().filter(|(_, earmark)| earmark.is_turn);
+        let earmarked: Vec<_> = earmarked.map(|(gang, earmark)| (*gang, earmark.until)).collect();
+        let is_due = next_decision(decided_at) <= now || earmarked.iter().any(|(_, until)| *until <= now);
+        if is_due {
+            self.next.local.turns_decided_at = Some(now);
+            earmarked.iter().for_each(|(gang, _)| self.drop_earmark(*gang));
+            let mut applicants: Vec<_> = (0..self.pools.len()).filter_map(|pool| self.applicant(pool)).collect();
+            applicants.retain(|applicant| self.can_pay(&self.balances, applicant));
+            applicants.sort_by_cached_key(|applicant| Reverse(self.behind_ms(&self.balances, applicant)));
+            applicants.iter().take(SEARCHES).for_each(|applicant| self.give_turn(applicant));
+        }
+        let earmarks = self.earmarks.all.values().filter(|earmark| earmark.is_turn);
+        let victims_due = earmarks.map(|earmark| earmark.until).min();
+        let may_be_due = (0..self.pools.len()).any(|pool| self.applicant(pool).is_some());
+        if let Some(at) = victims_due.into_iter().chain(may_be_due.then(|| next_decision(now))).min() {
+            self.plan_again_at(at);
+        }
+    }
+
+    /// Returns the first gang of a pool that a turn could help, unless one before it needs none.
+    fn applicant(&self, pool: usize) -> Option<Applicant<'a>> {
+        let PlanContext { state, now } = self.context;
+        let name = self.pools[pool].name;
+        for (position, class) in self.pools[pool].classes.heads.iter().take(FIRST_CLASSES) {
+            let gang = state.queue_entry(name, *position)?;
+            let is_ready = !gang.dependent && gang.not_before <= Some(now) && !self.placed.contains(&gang.uid);
+            if !is_ready || class.preemptible == Preemptible::No || self.unplaceable.contains(&ClassId::of(class)) {
+                continue;
+            }
+            let needs = needs(&class.gang);
+            if self.claims.of(gang.uid).is_some() || self.ledger.is_entitled_to(name, &needs, &NOTHING) {
+                return None;
+            }
+            let lacking = self.lacking(name, &needs).filter(|_| self.ledger.over_limit(name, &needs).is_none());
+            if let Some((resource, lacking)) = lacking.filter(|_| self.fits_beside_reservations(name, &needs)) {
+                return Some(Applicant { gang, resource, lacking });
+            }
+        }
+        None
+    }
+
+    /// Returns the scarcest resource of which a gang exceeds its pool's entitlement, and by how much.
+    fn lacking(&self, pool: &PoolName, needs: &Amounts) -> Option<(Resource, u64)> {
+        needs.0.iter().rev().find_map(|(resource, more)| {
+            let wanted = self.ledger.will_hold(pool, resource).saturating_add(*more);
+            let lacking = wanted.saturating_sub(self.ledger.bound(pool, resource)?);
+            (lacking > 0).then(|| (resource.clone(), lacking))
         })
     }
 
-    /// Gets a claim for a gang that could not start, or else a reservation if it is the first of its pool.
-    fn unblock(&mut self, queued: Queued<'a>, request: &PlacementRequest<'a>) -> Next {
-        let pool = &request.class.pool;
-        let is_within = self.ledger.is_entitled_to(pool, &request.needs, &NOTHING);
-        let is_blocked = is_within || self.pools[queued.pool].gives_way || self.has_backfills(request);
-        self.pools[queued.pool].is_blocked |= is_blocked;
-        let next = if is_blocked { self.make_room(queued, request, is_within) } else { Next::OtherClass };
-        let is_first = !self.pools[queued.pool].has_first
-            && self.claims.of(request.workload.uid).is_none()
-            && self.ledger.fits_empty_pool(pool, &request.needs)
-            && (request.is_plain() || self.could_ever_fit(request));
-        if is_first {
-            self.pools[queued.pool].has_first = true;
-            self.reserve(queued, request, is_blocked);
-        }
-        next
+    /// Returns false if the reservations of other pools would end a gang's turn at once.
+    fn fits_beside_reservations(&self, pool: &PoolName, needs: &Amounts) -> bool {
+        let mut divided = needs.iter().filter(|(resource, _)| self.ledger.divided.contains(resource));
+        divided.all(|(resource, more)| {
+            let reserved = self.ledger.reserved_apart_from(pool, resource);
+            let wanted = self.ledger.will_hold(pool, resource).saturating_add(more);
+            wanted.saturating_add(reserved) <= self.ledger.fleet.of(resource)
+        })
     }
 
-    /// Takes a turn with the workload's request, unless it is not ready or has got capacity already.
-    pub(super) fn with_request(
+    fn can_pay(&self, balances: &Balances, applicant: &Applicant<'_>) -> bool {
+        balances.of(&applicant.gang.class.pool, &applicant.resource)
+            >= i128::from(applicant.lacking) * i128::from(LEAD_MS)
+    }
+
+    fn behind_ms(&self, balances: &Balances, applicant: &Applicant<'_>) -> i128 {
+        behind_ms(balances, &self.ledger, &applicant.gang.class.pool, &applicant.resource)
+    }
+
+    fn give_turn(&mut self, applicant: &Applicant<'a>) {
+        let Ok(request) = self.request(applicant.gang) else { return };
+        let balances = Rc::clone(&self.balances);
+        match self.victims_of_turn(&request, applicant, &balances, true) {
+            Some(set) if set.protected_until().is_none() => self.claim(&request, &set, 0),
+            found => self.earmark(request.workload, found),
+        }
+    }
+
+    fn victims_of_turn(
         &mut self,
-        queued: Queued<'a>,
-        turn: impl FnOnce(&mut Self, &PlacementRequest<'a>) -> Next,
-    ) -> Next {
-        let is_waiting = |entry: &&QueueEntry| !self.placed.contains(&entry.uid) && self.claims.of(entry.uid).is_none();
-        let Some(entry) = self.entry(queued).filter(is_waiting) else { return Next::SameClass };
-        match self.request(entry) {
-            Ok(_) if self.is_cut_short() => Next::OtherClass,
-            Ok(request) => {
-                let next = self.avoiding(&request, |pass| turn(pass, &request));
-                if request.is_typical { next } else { Next::SameClass }
-            }
-            Err(WaitCause::Backoff { .. }) => Next::SameClass,
-            Err(_) => Next::OtherClass,
-        }
-    }
-
-    pub(super) fn entry(&self, queued: Queued<'a>) -> Option<&'a QueueEntry> {
-        self.context.state.queue_entry(&queued.class.pool, queued.position)
-    }
-
-    /// Returns true if a gang holds its pool's reservation, or goes before the one that does.
-    pub(super) fn leads_pool(&self, class: &EquivalenceClass, position: QueueKey) -> bool {
-        let Some(holder) = self.reservations.holder_in(&class.pool) else { return false };
-        let other = QueueKey::of(holder);
-        let has_less = || {
-            let standing = |user: &Tenant| self.users.standing(&class.pool, user);
-            standing(&class.tenant) < standing(&Tenant::of(holder))
-        };
-        position == other
-            || position.outranks(&other)
-            || (class.priority == holder.spec.priority && self.users.share(&class.pool) && has_less())
-    }
-
-    /// Returns true if a non-preemptible gang exceeds its pool's reservation, which is then kept for it.
-    fn waits_for_guarantee(&mut self, queued: Queued<'a>) -> bool {
-        let Queued { class, position, .. } = queued;
-        if class.preemptible == Preemptible::Yes {
-            return false;
-        }
-        let gang = needs(&class.gang);
-        let admission =
-            AdmissionRequest { preemptible: Preemptible::No, position: Some(position), end: None, borrows: false };
-        let is_ready = |entry: &QueueEntry| {
-            entry.not_before <= Some(self.context.now)
-                && !self.placed.contains(&entry.uid)
-                && self.claims.of(entry.uid).is_none()
-        };
-        let waits = self.ledger.over_reservation(&class.pool, &gang, admission).is_some()
-            && self.entry(queued).is_some_and(is_ready);
-        if waits && self.is_placeable(queued) {
-            self.ledger.keep_reservation(&class.pool, position, gang);
-        }
-        waits
-    }
-
-    /// Returns the number of bindings and claims so far. Capacity and quotas change only with it.
-    pub(super) fn decisions(&self) -> usize {
-        self.bindings.len() + self.claims.changes
-    }
-
-    /// Returns the GPUs that a pool is entitled to, and how many of them it does not use.
-    fn entitled_gpus(&mut self, pool: usize) -> (u64, u64) {
-        let decisions = self.decisions();
-        let PoolProgress { name, gpus, has_unused_models, .. } = &mut self.pools[pool];
-        gpus.take_if(|(as_of, ..)| *as_of != decisions);
-        let (_, entitled, unused) = *gpus.get_or_insert_with(|| {
-            *has_unused_models = self.ledger.has_unused_models(name);
-            let entitled = self.ledger.bound(name, &Resource::Gpu).unwrap_or(u64::MAX);
-            (decisions, entitled, entitled.saturating_sub(self.ledger.will_hold(name, &Resource::Gpu)))
-        });
-        (entitled, unused)
-    }
-
-    /// Returns false if a gang certainly does not fit now. Where most gangs fit, the bound would cost more than their
-    /// searches, so it is only made or renewed on request.
-    pub(super) fn may_fit_now(&mut self, Queued { class, position, .. }: Queued<'a>, renews: bool) -> bool {
-        if !renews {
-            return self.rooms.last_free(class).is_none_or(|room| room.may_hold(class));
-        }
-        let version = self.decisions();
-        self.rooms.of((class, position), &mut self.placer.targets, View::Free, version).may_hold(class)
-    }
-
-    /// Returns false if a gang would not fit even once all attempts have ended.
-    fn is_placeable(&mut self, Queued { class, position, .. }: Queued<'a>) -> bool {
-        self.rooms.of((class, position), &mut self.placer.targets, View::Healthy, 0).may_hold(class)
-    }
-
-    fn mark_contended(&mut self, Queued { class, position, .. }: Queued<'a>) {
-        let indices = &self.context.state.indices;
-        let may_grow = !indices.elastic.is_empty() || !indices.short_of_members.is_empty();
-        if may_grow && self.contended.len() < self.placer.targets.len() {
-            let room = self.rooms.of((class, position), &mut self.placer.targets, View::Healthy, 0);
-            self.contended.extend(room.clusters(class));
-        }
-    }
-
-    pub(super) fn has_backfills(&self, request: &PlacementRequest<'a>) -> bool {
-        self.context.state.indices.backfilled_for.contains_key(&request.workload.uid)
-    }
-
-    /// Returns true if a gang fits its pool's entitlement without the workloads that have bypassed it.
-    pub(super) fn is_owed(&self, request: &PlacementRequest<'a>) -> bool {
+        request: &PlacementRequest<'a>,
+        applicant: &Applicant<'a>,
+        balances: &Balances,
+        preempts: bool,
+    ) -> Option<VictimSet<'a>> {
+        let state = self.context.state;
         let pool = &request.class.pool;
-        let backfills = self.context.state.backfilled_for(request.workload.uid);
-        let mut own = backfills.filter(|(backfill, attempt)| backfill.pool == *pool && attempt.stop.is_none());
-        let mut released = Amounts::default();
-        while !self.ledger.is_entitled_to(pool, &request.needs, &released) {
-            let Some((_, attempt)) = own.next() else { return false };
-            released.add_all(&holds(&attempt.placement));
-        }
-        true
+        let is_served = self
+            .ledger
+            .bound(pool, &applicant.resource)
+            .is_some_and(|entitled| entitled > 0 && self.ledger.will_hold(pool, &applicant.resource) >= entitled);
+        let threshold =
+            self.behind_ms(balances, applicant) - i128::from(if is_served { SERVED_LEAD_MS } else { LEAD_MS });
+        let is_behind = |pool: &&PoolName| behind_ms(balances, &self.ledger, pool, &applicant.resource) > threshold;
+        let spared: BTreeSet<&PoolName> = state.indices.usage.keys().filter(is_behind).collect();
+        let kept = self.reservations.ids_of(|gang| spared.contains(&gang.pool) && gang.pool != request.class.pool);
+        let access = ReservationAccess::AllBut(kept);
+        let scope = Scope {
+            backfills: preempts,
+            other_pools: preempts,
+            only_attempts: !preempts,
+            basis: PreemptionBasis::Turn,
+            spared: Some(&spared),
+            ..Scope::default()
+        };
+        self.survey_fleet();
+        let clusters = Vec::from_iter(self.review.surveys.keys().copied());
+        self.avoiding(request, |pass| pass.cheapest_victims(request, &clusters, Some(scope), &access, false)).ok()
     }
 
-    /// Notes since when pools and their first gangs have been blocked.
-    pub(super) fn remember_blocked(&mut self) {
-        let blocked = self.pools.iter().filter(|pool| pool.is_blocked);
-        self.next.blocked_pools = blocked.map(|pool| (pool.name.clone(), pool.blocked_since)).collect();
-        // The others may just not have had their turn.
-        if self.is_cut_short() {
-            let state = self.context.state;
-            self.next.blocked_pools.extend(self.memory.blocked_pools.clone());
-            let is_queued = |uid| state.workload_by_uid(uid).is_some_and(|workload| workload.phase == Phase::Queued);
-            self.next.blocked.extend(self.memory.blocked.iter().filter(|(uid, _)| is_queued(**uid)));
+    /// Returns the length of a gang's turn: until its pool's balance is used up, within bounds.
+    pub(super) fn length_of_turn(&self, request: &PlacementRequest<'a>) -> Span {
+        let pool = &request.class.pool;
+        let paid = |(resource, lacking)| u64::try_from(self.balances.of(pool, &resource) / i128::from(lacking)).ok();
+        Span(self.lacking(pool, &request.needs).and_then(paid).unwrap_or(0).clamp(TURN_MS, MAX_TURN_MS))
+    }
+
+    /// Returns when a gang gets a turn if nothing changes.
+    pub(super) fn coming_turn(&mut self, gang: &'a QueueEntry) -> Option<UnixMs> {
+        let PlanContext { state, now } = self.context;
+        if let Some(earmark) = self.earmarks.all.get(&gang.uid) {
+            return earmark.is_turn.then_some(earmark.until);
         }
-        self.next.blocked.retain(|uid, _| !self.placed.contains(uid));
+        let pool = self.pool_index(gang).filter(|_| state.level >= Level(8) && self.focus.is_some())?;
+        let applicant = self.applicant(pool).filter(|applicant| applicant.gang.uid == gang.uid)?;
+        let request = self.request(gang).ok()?;
+        let balances = self.next_balances();
+        let time = |decision: u64| next_decision(now).plus(decision * INTERVAL_MS);
+        let mut search = |decision: u64| {
+            let later = balances.at(time(decision));
+            self.can_pay(&later, &applicant).then(|| self.victims_of_turn(&request, &applicant, &later, true))?
+        };
+        // A pool that waits only falls further behind, so the first decision that finds victims is bisected.
+        let mut range = 0..EXPLAINED_DECISIONS;
+        let mut found = search(range.end)?;
+        while !range.is_empty() {
+            let middle = range.start.midpoint(range.end);
+            match search(middle) {
+                Some(set) => (found, range.end) = (set, middle),
+                None => range.start = middle + 1,
+            }
+        }
+        Some(time(range.end)).max(found.protected_until())
     }
 }

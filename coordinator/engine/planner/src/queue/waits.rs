@@ -8,7 +8,7 @@ use super::SchedulingPass;
 use super::candidates::Miss;
 use super::claims::ActiveClaim;
 use super::models::Allowed;
-use super::order::Turn;
+use super::order::PoolRank;
 use super::outlook::ComingPreemption;
 use super::request::{ClassId, PlacementRequest};
 use super::reservations::ReservationAccess;
@@ -18,8 +18,10 @@ use crate::quota::ledger::NOTHING;
 use crate::state::reasons::{
     AwaitedEnd, Basis, Borrower, Candidate, Obstacle, QuotaBound, Reserved, Shortfall, WaitCause, WaitRule, Waiting,
 };
-use crate::state::usage::holds;
 use crate::state::{QueueEntry, QueueKey, Workload};
+
+/// The longest queue of a fair-share pool in which a plan explains the places by user.
+const SHORT_QUEUE: usize = 200;
 
 /// The part of an explanation that the ordinary workloads of a class share.
 #[derive(Clone)]
@@ -46,7 +48,7 @@ impl<'a> SchedulingPass<'a> {
         self.claims.put_all_back(&mut self.placer.targets);
         let borrowers = self.borrowers();
         let mut pools: Vec<_> = state.indices.usage.iter().filter(|(_, usage)| !usage.queue.is_empty()).collect();
-        pools.sort_by_cached_key(|(pool, _)| Turn::of(state, &self.ledger, pool));
+        pools.sort_by_cached_key(|(pool, _)| PoolRank::of(state, &self.ledger, None, pool));
         let mut known = BTreeMap::new();
         for (place, (position, entry)) in pools.into_iter().flat_map(|(_, usage)| (1..).zip(&usage.queue)) {
             if explained.len() == most {
@@ -69,8 +71,11 @@ impl<'a> SchedulingPass<'a> {
         self.review.cover_all();
         self.run(usize::MAX);
         let coming = self.coming_preemption(entry, position);
+        let turn = self.coming_turn(entry);
         self.claims.put_all_back(&mut self.placer.targets);
-        Some(self.waiting(entry, position, place, &self.borrowers(), coming, &mut BTreeMap::new()))
+        let mut waiting = self.waiting(entry, position, place, &self.borrowers(), coming, &mut BTreeMap::new());
+        waiting.details = self.details(entry, &waiting, turn);
+        Some(waiting)
     }
 
     fn waiting(
@@ -105,10 +110,14 @@ impl<'a> SchedulingPass<'a> {
             borrowers.iter().filter(|borrower| lacks_room && borrower.pool != *pool).cloned().collect();
         let usage = self.context.state.usage(pool);
         let tasks = usage.map(|usage| usage.tasks_ahead(position)).unwrap_or_default();
+        // This looks at the whole queue.
+        let is_affordable = self.focus.is_some() || usage.is_some_and(|usage| usage.queue.len() <= SHORT_QUEUE);
+        let by_user = (is_affordable && self.users.share(pool)).then(|| self.users.place_of(pool, position)).flatten();
         Waiting {
-            place: place + tasks.waiting,
+            details: vec![],
+            place: by_user.unwrap_or(place + tasks.waiting),
             of: usage.map_or(0, |usage| usage.full_queue_length()),
-            tasks_ahead: Some(tasks.all).filter(|tasks| *tasks > 0),
+            tasks_ahead: Some(tasks.all).filter(|tasks| *tasks > 0 && by_user.is_none()),
             pool: pool.clone(),
             rule: reason.rule.or_else(|| self.preemption_rule(entry, coming, &mut lent)),
             cause: reason.cause,
@@ -120,7 +129,7 @@ impl<'a> SchedulingPass<'a> {
 
     /// Explains a wait. The gang's own claim does not count against it.
     fn reason(&mut self, request: &PlacementRequest<'a>) -> Reason {
-        let claimed = self.claims.of(request.workload.uid).map(|claim| holds(&claim.stored.placement));
+        let claimed = self.claims.of(request.workload.uid).map(|claim| claim.gang.holds(&claim.stored.placement));
         claimed.iter().for_each(|claimed| self.ledger.unclaim(request.workload, claimed));
         let mut reason = self.main_obstacle(request, claimed.is_some());
         if let WaitCause::Quota(shortfall) = &mut reason.cause {
@@ -157,7 +166,7 @@ impl<'a> SchedulingPass<'a> {
 
     /// Explains a quota, and names the STATIC reservation if that keeps the gang from borrowing.
     fn over_quota(&mut self, request: &PlacementRequest<'a>, shortfall: Shortfall) -> Reason {
-        let fits = self.evaluate_clusters(request, &request.gang, &ReservationAccess::All).feasible().next().is_some();
+        let fits = self.evaluate_clusters(request, &request.gang, &ReservationAccess::ALL).feasible().next().is_some();
         let owner = self.ledger.static_owner(&request.class.pool, &shortfall.resource, shortfall.needs);
         let owner = owner.filter(|_| fits && shortfall.bound == QuotaBound::Entitlement);
         let rule =
@@ -167,7 +176,7 @@ impl<'a> SchedulingPass<'a> {
 
     /// Finds the obstacle of each cluster, and the main reason among them.
     fn lack_of_room(&mut self, request: &PlacementRequest<'a>, Allowed { gang, denied }: &Allowed) -> Reason {
-        let access = if request.admission.may_backfill() { &ReservationAccess::All } else { &request.access };
+        let access = &request.backfill_access;
         let mut evaluations = self.evaluate_clusters(request, gang, access);
         let mut infeasible = self.infeasible_clusters(request, &mut evaluations, usize::MAX);
         self.blame_quota_for_denied_models(request, denied, &mut infeasible);
@@ -217,11 +226,15 @@ impl<'a> SchedulingPass<'a> {
             let nodes: BTreeSet<_> =
                 claim.placement.iter().flat_map(|group| &group.nodes).map(|share| &share.node).collect();
             let last = claim.last.and_then(|uid| self.context.state.workload_by_uid(uid)).and_then(|workload| {
-                let attempt = workload.live_attempt().filter(|attempt| attempt.ending().next().is_some())?;
-                let basis = if attempt.stop.is_some() { Basis::Ending } else { Basis::Shrinking };
+                let attempt = workload.live_attempt()?;
+                let basis = match attempt.stop {
+                    Some(_) => Basis::Ending,
+                    None if attempt.ending().next().is_some() => Basis::Shrinking,
+                    None => workload.declared_end(attempt, self.context.now).map(|_| Basis::Declared)?,
+                };
                 Some(AwaitedEnd { workload: workload.key.to_string(), basis: Some(basis) })
             });
-            let at = Some(claim.until.max(self.context.now));
+            let at = claim.kept_until.is_none().then(|| claim.until.max(self.context.now));
             return Some(Reserved { cluster: claim.cluster.clone(), nodes: nodes.len() as u32, at, last });
         }
         let start = self.start_on_reserved(request, &request.gang);

@@ -61,6 +61,8 @@ impl State {
             Command::DeletePool { name } | Command::DeleteExactly { what: DeletionTarget::Pool(name), .. } => {
                 rights.check_pool(name, None, &self.pools)
             }
+            // A reset of a pool that is ahead takes from all others.
+            Command::ResetBalances { .. } => of_all("reset balances", Role::Admin),
             Command::SetOwnershipRule { owner, .. }
             | Command::DeleteOwnershipRule { owner }
             | Command::DeleteExactly { what: DeletionTarget::OwnershipRule(owner), .. } => of_owner(owner),

@@ -106,6 +106,12 @@ impl Rights {
             }
             None => {}
         }
+        // Both work against all other pools.
+        let timing = |spec: &PoolSpec| [spec.reclaim_after, spec.balance_half_life];
+        if new.is_some_and(|new| timing(new) != pools.spec(name).map_or([None; 2], timing)) {
+            let action = format!("change the reclaimAfter or balanceHalfLife of pool {name}");
+            self.check(&action, Role::Admin, Target::Everything, pools)?;
+        }
         match (pools.spec(name), new) {
             (None, None) => manage(Some(name)),
             (Some(current), Some(new)) if current.parent == new.parent => {

@@ -17,7 +17,6 @@ use crate::lifecycle::{LifecycleEvent, Phase};
 use crate::quota::admission::{over_limit, over_reservation};
 use crate::requirements::Requirements;
 use crate::state::outstanding::launch_order;
-use crate::state::usage::holds;
 use crate::state::{Attempt, Cluster, State, TimelineEvent, Workload};
 
 impl CommandContext<'_> {
@@ -176,7 +175,7 @@ fn check_avoids(workload: &Workload, binding: &Binding, now: UnixMs) -> Result<(
 /// Checks the limits and reservations of the pool. Only the planner can check its entitlement.
 fn check_quota(state: &State, workload: &Workload, binding: &Binding) -> Result<(), String> {
     let (pools, usage, pool) = (&state.pools, &state.indices.usage, &workload.pool);
-    let more = LazyCell::new(|| holds(&binding.placement));
+    let more = LazyCell::new(|| workload.holds(&binding.placement));
     let has_limit = |spec: &PoolSpec| {
         spec.resources.0.iter().any(|(resource, quota)| quota.limit.is_some() && more.0.contains_key(resource))
     };

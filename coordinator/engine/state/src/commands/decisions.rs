@@ -56,6 +56,21 @@ pub struct Preemption {
     /// With `moves`, this many victims at the start of the list don't move: their capacity is reclaimed.
     #[n(9, default, level = 7)]
     pub reclaimed: u32,
+    /// The gang's right to the capacity of other pools.
+    #[n(10, default, level = 8)]
+    pub basis: PreemptionBasis,
+}
+
+/// A gang's right to the capacity of other pools.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, record::Record)]
+pub enum PreemptionBasis {
+    /// It is within its pool's entitlement, and takes what they have borrowed.
+    #[default]
+    Entitlement,
+    /// It is within its pool's reservation, and takes what they hold beyond theirs.
+    Reservation,
+    /// Its pool is behind, so it takes what they hold beyond their reservations. Only the planner knows the balances.
+    Turn,
 }
 
 impl Preemption {
@@ -124,14 +139,13 @@ pub struct Growth {
     pub members: Vec<GroupPlacement>,
 }
 
-/// A credit grant for a pool, or its end.
+/// The end of a raised entitlement, or its start in a release before 0.4.0.
 #[derive(Debug, Clone, PartialEq, Eq, record::Record)]
 pub struct GrantCredit {
     /// The term in which this was planned, which must be the current one.
     pub term: Term,
     /// The pool, which must be a leaf.
     pub pool: PoolName,
-    /// The grant, or `None` to end it. Only the planner knows the pool's credit, because capacity
-    /// is not in the log.
+    /// The grant, or `None` to end it.
     pub grant: Option<CreditGrant>,
 }

@@ -95,6 +95,7 @@ impl CommandContext<'_> {
             Command::CompleteDriver { key, uid, application } => self.complete_driver(key, *uid, application),
             Command::SetData { name, spec, expect } => self.set_data(name, spec, *expect),
             Command::DeleteData { name } => self.delete_data(name),
+            Command::ResetBalances { pool } => self.reset_balances(pool),
             Command::Grow(growth) => self.grow(growth),
             Command::GrantCredit(grant) => self.grant_credit(grant),
             Command::Cordon { cluster, to } => self.cordon(cluster, to),

@@ -23,7 +23,7 @@ use protocol::progress::JobVerdict;
 use crate::level::Level;
 use crate::lifecycle::LifecycleEvent;
 use crate::state::attained_service::attained_by;
-use crate::state::{Attempt, MAX_FREE_RETRIES, PROGRESS_MS, TimelineEvent, Workload, doubled};
+use crate::state::{Attempt, MAX_FREE_RETRIES, TimelineEvent, Workload, doubled};
 
 /// The longest delay after a failure of the workload itself, in ms.
 const MAX_USER_BACKOFF_MS: u64 = 3_600_000;
@@ -173,8 +173,7 @@ fn recent_free_failures(attempts: &[Attempt]) -> impl Iterator<Item = &Attempt> 
 }
 
 fn made_progress(attempt: &Attempt) -> bool {
-    let ran = attempt.running_at.zip(attempt.ended_at).map(|(from, to)| to.0.saturating_sub(from.0));
-    ran.is_some_and(|ms| ms >= PROGRESS_MS) || attempt.progress.as_ref().is_some_and(|pods| pods.succeeded > 0)
+    attempt.has_run_long() || attempt.progress.as_ref().is_some_and(|pods| pods.succeeded > 0)
 }
 
 fn count<'a>(attempts: impl Iterator<Item = &'a Attempt>) -> u32 {

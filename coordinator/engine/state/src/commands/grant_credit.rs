@@ -1,6 +1,4 @@
-//! Raises a pool's entitlement by a credit grant, or ends such a grant. Only the planner knows the
-//! pool's credit. It is checked again that the pool is a leaf, and that this was planned in the
-//! current term.
+//! Ends a pool's raised entitlement. The logs of releases before 0.4.0 also have commands that raise it.
 
 use super::context::CommandContext;
 use super::{GrantCredit, Outcome, Refusal};

@@ -16,7 +16,6 @@ use super::{Growth, Outcome, Refusal};
 use crate::quota::admission::{held_in_tree, over_limit};
 use crate::state::attained_service::attained_by;
 use crate::state::outstanding::resize_order;
-use crate::state::usage::holds;
 use crate::state::{Attempt, ElasticGroup, State, TimelineEvent, Workload};
 
 impl CommandContext<'_> {
@@ -101,7 +100,7 @@ fn check<'s>(state: &'s State, growth: &Growth) -> Result<&'s Attempt, String> {
         let is_repeated = growth.members[..at].iter().any(|other| other.group == group.group);
         check_group(workload, live, group, is_repeated)?;
     }
-    let more = holds(&growth.members);
+    let more = workload.holds(&growth.members);
     match over_limit(&state.pools, &held_in_tree(&state.pools, &state.indices.usage), &workload.pool, &more) {
         Some(short) => Err(short.to_string()),
         None => Ok(live),

@@ -74,6 +74,7 @@ mod remove_cluster;
 mod report;
 mod rerun;
 mod reschedule;
+mod reset_balances;
 mod resume;
 mod review_budgets;
 mod revise;
@@ -93,7 +94,7 @@ mod time_out;
 pub use applied::{Applied, ChangedKeys, Gone, Remains};
 pub use cordon::{Cordoning, unknown_cluster};
 pub use cordon_node::{GONE_NODE_MS, MAX_NODE_CORDONS};
-pub use decisions::{Binding, GrantCredit, Growth, IdleEnd, Preemption, Shrink, Victim};
+pub use decisions::{Binding, GrantCredit, Growth, IdleEnd, Preemption, PreemptionBasis, Shrink, Victim};
 pub use delete_exactly::DeletionTarget;
 pub use edit::{Edit, EditableFields};
 pub use end::FREE_RETRIES;
@@ -228,7 +229,7 @@ pub enum Command {
     },
     /// Adds members to a running attempt.
     Grow(Box<Growth>),
-    /// Grants a pool entitlement credit, or ends such a grant.
+    /// Ends a pool's raised entitlement. Releases before 0.4.0 also raised it.
     GrantCredit(Box<GrantCredit>),
     /// Cordons, drains or reopens a cluster.
     Cordon {
@@ -520,6 +521,12 @@ pub enum Command {
     /// Requests nodes for a workload, or releases them.
     #[n(98, level = 7)]
     Scale(Box<Scale>),
+    /// Resets the balances of a pool, of those below it, and of their users.
+    #[n(99, level = 8)]
+    ResetBalances {
+        /// The pool.
+        pool: PoolName,
+    },
 }
 
 /// The condition for a change, so that nobody overwrites what they have not seen.

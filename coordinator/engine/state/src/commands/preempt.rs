@@ -6,6 +6,7 @@
 //! must be a reason to preempt it:
 //!
 //! - its pool still exceeds its entitlement, of the fleet as the planner saw it;
+//! - its pool exceeds its reservation, and the gang is within its own or gets a turn;
 //! - its cpu or memory keeps the gang from GPUs;
 //! - it has a lower priority, in a pool that allows preemption within;
 //! - it was backfilled on this condition;
@@ -23,12 +24,12 @@ use protocol::workload::Preemptible;
 use super::context::CommandContext;
 use super::grow::resizable;
 use super::{Outcome, Preemption, Refusal, Shrink, Victim};
+use crate::level::Level;
 use crate::lifecycle::{LifecycleEvent, Phase};
 use crate::quota::division::{Entitlements, entitlements};
-use crate::quota::ledger::{Ledger, PoolAmounts, demands, held_in, of};
-use crate::quota::reclaim::Rights;
+use crate::quota::ledger::{Ledger, PoolAmounts, demands, held_in};
+use crate::quota::reclaim::{Released, Rights};
 use crate::state::MemberRemovalError;
-use crate::state::usage::holds;
 use crate::state::{Attempt, PreemptionReason, State, TimelineEvent, Workload};
 
 /// The entitlements on which a preemption rests. The planner provides them, because only it knows which demand can
@@ -87,13 +88,15 @@ fn check<'p>(state: &State, preemption: &'p Preemption) -> Result<(Vec<Preemptio
         return Err("the workload's budget is used up".into());
     }
     let held = held_in(state, &preemption.clusters);
-    let entitled = match &preemption.entitlements {
+    let mut entitled = match &preemption.entitlements {
         Some(planned) if planned.version == state.pools.version => planned.by_pool.clone(),
         Some(_) => return Err("the pools have changed".into()),
         None => entitlements(&state.pools, &preemption.fleet, &demands(state, &held, state.now)),
     };
+    // Replicas of earlier releases don't check the pools above a victim, and all must agree.
+    entitled.retain(|pool, _| state.level >= Level(8) || state.pools.is_leaf(pool));
     let ledger = Ledger::new(state, &preemption.clusters, preemption.fleet.clone(), entitled, held);
-    let reclaiming = Rights::new(state, &ledger, by, false, state.now);
+    let reclaiming = Rights { basis: preemption.basis, ..Rights::new(state, &ledger, by, false, state.now) };
     let moving = preemption.moves.then(|| Rights::new(state, &ledger, by, true, state.now));
     let rights = moving.as_ref().unwrap_or(&reclaiming);
     let mut released = PoolAmounts::new();
@@ -107,9 +110,9 @@ fn check<'p>(state: &State, preemption: &'p Preemption) -> Result<(Vec<Preemptio
         if !seen.insert(shrink.uid) {
             return Err(format!("{} is listed twice", shrink.key));
         }
-        let reason = rights.reason_for_members(workload, &shrink.members, of(&released, &workload.pool));
+        let reason = rights.reason_for_members(workload, &shrink.members, Released::by(&released, &workload.pool));
         shrink_reasons.push(reason.ok_or_else(|| format!("there is no reason to take members from {}", shrink.key))?);
-        released.entry(workload.pool.clone()).or_default().add_all(&holds(&shrink.members));
+        released.entry(workload.pool.clone()).or_default().add_all(&workload.holds(&shrink.members));
     }
     let mut stops = Stops::new();
     let first_moved = preemption.victims.len() - preemption.moved().len();
@@ -127,14 +130,14 @@ fn check<'p>(state: &State, preemption: &'p Preemption) -> Result<(Vec<Preemptio
         if !seen.insert(victim.uid) {
             return Err(format!("victim {} is listed twice", victim.key));
         }
-        let reason = rights.reason(workload, of(&released, &workload.pool));
+        let reason = rights.reason(workload, Released::by(&released, &workload.pool));
         let reason = reason.ok_or_else(|| format!("there is no reason to preempt {}", victim.key))?;
         if reason != PreemptionReason::Backfilled && state.protected_until(workload, live) > Some(state.now) {
             return Err(format!("{} has not reached its minimum run time", victim.key));
         }
         stops.push((victim, reason));
         if !rights.moves {
-            released.entry(workload.pool.clone()).or_default().add_all(&holds(&live.placement));
+            released.entry(workload.pool.clone()).or_default().add_all(&workload.holds(&live.placement));
         }
     }
     let reasons = || shrink_reasons.iter().chain(stops.iter().map(|(_, reason)| reason));
@@ -142,8 +145,14 @@ fn check<'p>(state: &State, preemption: &'p Preemption) -> Result<(Vec<Preemptio
     // check that of the gang's pool.
     let only_backfilled = shrink_reasons.is_empty() && reasons().all(|reason| *reason == PreemptionReason::Backfilled);
     // A gang that only replaces work of its own pool may borrow as that did.
-    let reclaims =
-        |reason: &_| matches!(reason, PreemptionReason::OverEntitlement { .. } | PreemptionReason::StrandsGpus);
+    let reclaims = |reason: &_| {
+        matches!(
+            reason,
+            PreemptionReason::OverEntitlement { .. }
+                | PreemptionReason::StrandsGpus
+                | PreemptionReason::BeyondReservation
+        )
+    };
     let may_borrow = preemption.entitlements.is_some() && !preemption.moves && !reasons().any(reclaims);
     let has_quota = rights.exceeded_limit(&rights.needs, &released).is_none()
         && (may_borrow || rights.exceeded_entitlement(&rights.needs, &released, false).is_none());

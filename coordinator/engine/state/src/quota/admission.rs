@@ -97,6 +97,8 @@ pub fn below_all_limits(pools: &Pools, pool: &PoolName) -> Resources {
         let amount = match resource {
             Resource::Cpu => &mut most.cpu_milli,
             Resource::Memory => &mut most.memory_mib,
+            // Requests don't tell their disk.
+            Resource::Disk => return Resources::ZERO,
             Resource::Gpu | Resource::Model(_) => &mut most.gpu_milli,
         };
         *amount = quota.cap().min(*amount);

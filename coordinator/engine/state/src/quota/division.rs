@@ -6,12 +6,11 @@
 //! 2. Each pool gets its reservation: all of it if lending is STATIC, else as much as it demands.
 //!    The reserved GPUs of single models also count as a reservation of `gpu`, and reserved GPUs
 //!    come with their part of the models, cpu and memory that nobody has reserved.
-//! 3. A pool with a credit grant (`queue::credit_grants`) gets what it demands up to the grant, at
-//!    least what it would have if no pool had one. It takes no part in step 4 until the others have
-//!    what they demand.
-//! 4. The rest goes by share to pools with more demand, round by round (max-min water filling).
-//! 5. What is still left goes by share to all pools, at most to their limits: idle capacity is
+//! 3. The rest goes by share to pools with more demand, round by round (max-min water filling).
+//! 4. What is still left goes by share to all pools, at most to their limits: idle capacity is
 //!    lent.
+//!
+//! A raised entitlement of an earlier release ([`CreditGrant`](crate::state::pools::CreditGrant)) comes after step 2.
 //!
 //! If reservations exceed the fleet, they are filled by share in the same way. All numbers are
 //! integers. What a round can't divide is handed out in pool order, one allocation unit each, so
@@ -45,7 +44,7 @@ pub struct PoolClaim {
 pub fn allocation_unit(resource: &Resource) -> u64 {
     match resource {
         Resource::Gpu | Resource::Model(_) => 1000,
-        Resource::Cpu | Resource::Memory => 1,
+        Resource::Cpu | Resource::Memory | Resource::Disk => 1,
     }
 }
 
@@ -140,7 +139,7 @@ pub fn divided_resources(pools: &Pools, fleet: &Amounts) -> BTreeSet<Resource> {
         _ => vec![Resource::Gpu],
     };
     let named = pools.all().into_values().flat_map(|spec| spec.resources.0.keys().cloned());
-    named.chain(always).collect()
+    named.filter(|resource| *resource != Resource::Disk).chain(always).collect()
 }
 
 /// Returns what each pool is entitled to of `fleet`, for these demands of its leaves. Each resource is divided on its
@@ -159,30 +158,10 @@ pub fn binding_entitlements(state: &State, fleet: &Amounts, demands: &BTreeMap<P
     PoolTree::in_state(state).divide(fleet, demands, divided_resources(&state.pools, fleet).iter())
 }
 
-/// Returns what each pool would be entitled to if no pool had a credit grant, with these allocation
-/// units.
-pub fn without_grants(
-    state: &State,
-    fleet: &Amounts,
-    demands: &BTreeMap<PoolName, Amounts>,
-    resources: &BTreeSet<Resource>,
-    unit: fn(&Resource) -> u64,
-) -> Entitlements {
-    let tree = PoolTree { grants: vec![], unit, ..PoolTree::in_state(state) };
-    tree.divide(fleet, demands, resources.iter())
-}
-
-/// Returns what each pool would be entitled to if exactly these pools had credit grants.
-pub fn with_grants<'a>(
-    state: &State,
-    fleet: &Amounts,
-    demands: &BTreeMap<PoolName, Amounts>,
-    resources: &BTreeSet<Resource>,
-    grants: impl Iterator<Item = (&'a PoolName, &'a Amounts)>,
-) -> Entitlements {
-    let tree = PoolTree::in_state(state);
-    let grants = grants.filter_map(|(pool, to)| Some((index_of(&tree.pools, pool)?, to))).collect();
-    PoolTree { grants, ..tree }.divide(fleet, demands, resources.iter())
+/// Returns the same without rounding to whole devices. Parts of a device add up in a balance over time.
+pub fn exact_entitlements(state: &State, fleet: &Amounts, demands: &BTreeMap<PoolName, Amounts>) -> Entitlements {
+    let tree = PoolTree { grants: vec![], unit: |_| 1, ..PoolTree::in_state(state) };
+    tree.divide(fleet, demands, divided_resources(&state.pools, fleet).iter())
 }
 
 /// The tree of pools, ready for several divisions. A pool is its index in the order of names.
@@ -361,7 +340,7 @@ impl<'a> PoolTree<'a> {
                     let unit = (self.unit)(resource);
                     (part_of(of_any_model) / unit * unit).min(claim.demand)
                 }
-                Resource::Cpu | Resource::Memory => part_of(gpus).min(claim.demand),
+                Resource::Cpu | Resource::Memory | Resource::Disk => part_of(gpus).min(claim.demand),
             };
             claim.quota = Quota { reservation: reserved(claim).max(implied), lending: Lending::Static, ..claim.quota };
         }

@@ -149,6 +149,24 @@ impl<'a> Ledger<'a> {
         self.will_hold(pool, resource).saturating_sub(of(&self.claimed, pool).of(resource))
     }
 
+    /// Returns how much of their reservations all pools use or request that are neither this one nor above it.
+    pub fn reserved_apart_from(&self, pool: &PoolName, resource: &Resource) -> u64 {
+        let is_own = |other: &PoolName| self.pools.with_ancestors(pool).any(|own| own == other);
+        let of_sibling = |(other, entitled): (&PoolName, &Amounts)| {
+            let spec =
+                self.pools.spec(other).filter(|spec| !is_own(other) && spec.parent.as_ref().is_none_or(is_own))?;
+            let models = spec.resources.0.iter().filter(|(model, _)| matches!(model, Resource::Model(_)));
+            let of_models = models.filter(|_| *resource == Resource::Gpu).map(|(_, quota)| quota.reservation).sum();
+            Some(spec.quota(resource).reservation.max(of_models).min(entitled.of(resource)))
+        };
+        self.entitled.iter().filter_map(of_sibling).fold(0, u64::saturating_add)
+    }
+
+    /// Returns the leaves below a pool that hold anything.
+    pub(super) fn leaves_below<'l>(&'l self, pool: &'l PoolName) -> impl Iterator<Item = &'l PoolName> {
+        self.held.keys().filter(move |leaf| self.pools.with_ancestors(leaf).any(|above| above == pool))
+    }
+
     /// Returns which part of its entitlement a pool uses: the highest `held / entitled` of all resources.
     pub fn ratio(&self, pool: &PoolName) -> Ratio {
         let entitled = self.entitled(pool);

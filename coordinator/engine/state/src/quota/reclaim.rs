@@ -9,13 +9,36 @@ use protocol::ids::{PoolName, UnixMs};
 use protocol::pool::{Amounts, Resource, WithinPool};
 use protocol::resources::Resources;
 
-use super::ledger::{Ledger, PoolAmounts, of};
+use super::ledger::{Ledger, NOTHING, PoolAmounts, of};
+use crate::commands::PreemptionBasis;
 use crate::level::Level;
 use crate::state::attained_service::{size, size_of};
 use crate::state::usage::{holds, holds_any, needs, total};
 use crate::state::{PreemptionReason, QueueKey, State, Workload};
 
-/// The rights of one waiting gang. Their `released` parameters are the resources that its other victims give up.
+/// The resources that a gang's other victims give up.
+#[derive(Clone, Copy)]
+pub struct Released<'a> {
+    /// In the pool of the victim in question.
+    pub own: &'a Amounts,
+    /// In the other pools. An entry of that victim's pool is ignored.
+    pub others: &'a PoolAmounts,
+}
+
+impl<'a> Released<'a> {
+    /// Returns those of a first victim.
+    pub fn nothing() -> Self {
+        static NO_POOLS: PoolAmounts = PoolAmounts::new();
+        Self { own: &NOTHING, others: &NO_POOLS }
+    }
+
+    /// Returns them for a victim in this pool.
+    pub fn by(all: &'a PoolAmounts, pool: &PoolName) -> Self {
+        Self { own: of(all, pool), others: all }
+    }
+}
+
+/// The rights of one waiting gang.
 pub struct Rights<'r> {
     /// The state in which the gang waits.
     pub state: &'r State,
@@ -26,12 +49,15 @@ pub struct Rights<'r> {
     /// The resources that the gang needs.
     pub needs: Amounts,
     /// The same without regard to GPU models.
-    total: Resources,
+    pub total: Resources,
     /// Whether victims move to other nodes, so that every pool holds as much as before.
     pub moves: bool,
+    /// Its right to the capacity of other pools.
+    pub basis: PreemptionBasis,
     /// Whether the gang's GPUs are within its pool's reservation.
     pub is_guaranteed: bool,
-    pub(crate) now: UnixMs,
+    /// The time of the decision.
+    pub now: UnixMs,
 }
 
 /// Returns true for GPUs in general and for each model.
@@ -51,11 +77,11 @@ impl<'r> Rights<'r> {
             memory_mib: needs.of(&Resource::Memory),
             gpu_milli: needs.of(&Resource::Gpu),
         };
-        Self { state, ledger, by, needs, total, moves, is_guaranteed, now }
+        Self { state, ledger, by, needs, total, moves, basis: PreemptionBasis::Entitlement, is_guaranteed, now }
     }
 
     /// Returns why a running workload may be preempted, or `None` if it may not.
-    pub fn reason(&self, victim: &Workload, released: &Amounts) -> Option<PreemptionReason> {
+    pub fn reason(&self, victim: &Workload, released: Released<'_>) -> Option<PreemptionReason> {
         let Self { state, by, now, .. } = *self;
         let attempt = victim.live_attempt()?;
         if self.moves {
@@ -95,7 +121,7 @@ impl<'r> Rights<'r> {
         &self,
         victim: &Workload,
         members: &[GroupPlacement],
-        released: &Amounts,
+        released: Released<'_>,
     ) -> Option<PreemptionReason> {
         // Only whole attempts are consolidated.
         if self.moves {
@@ -111,17 +137,15 @@ impl<'r> Rights<'r> {
     }
 
     /// Returns why another pool's gang could be preempted once that pool's claims are bound, or `None` if it couldn't.
-    /// `dropped` is what that pool's other overtaken claims would have held.
+    /// `dropped` is what the other overtaken claims would have held.
     pub fn reason_for_claim(
         &self,
         claimant: &Workload,
         members: &[GroupPlacement],
-        dropped: &Amounts,
+        dropped: Released<'_>,
     ) -> Option<PreemptionReason> {
-        let pool = Some(&claimant.pool).filter(|pool| **pool != self.by.pool)?;
-        self.borrowed_beside(claimant, members, |resource| {
-            self.ledger.will_hold(pool, resource).saturating_sub(dropped.of(resource))
-        })
+        let kept = self.kept(&claimant.pool, dropped, Ledger::will_hold);
+        (claimant.pool != self.by.pool).then(|| self.borrowed_beside(claimant, members, &kept))?
     }
 
     /// Returns false if a reason gives the gang a right only to a victim's cpu and memory, although it needs GPUs.
@@ -134,19 +158,82 @@ impl<'r> Rights<'r> {
         }
     }
 
-    fn borrowed(&self, victim: &Workload, members: &[GroupPlacement], released: &Amounts) -> Option<PreemptionReason> {
-        self.borrowed_beside(victim, members, |resource| {
-            self.ledger.keeps(&victim.pool, resource).saturating_sub(released.of(resource))
+    fn borrowed(
+        &self,
+        victim: &Workload,
+        members: &[GroupPlacement],
+        released: Released<'_>,
+    ) -> Option<PreemptionReason> {
+        let kept = self.kept(&victim.pool, released, Ledger::keeps);
+        let reason = match self.basis {
+            PreemptionBasis::Entitlement => return self.borrowed_beside(victim, members, &kept),
+            PreemptionBasis::Reservation => PreemptionReason::BeyondReservation,
+            PreemptionBasis::Turn => PreemptionReason::Turn,
+        };
+        let held = holds(members);
+        let keeps_reservation = |pool: &PoolName| {
+            held.iter().all(|(resource, amount)| {
+                let reserved = reservation(self.state, pool, resource);
+                reserved == 0 || kept(pool, resource) >= reserved.saturating_add(amount)
+            })
+        };
+        let is_rival = (held.of(&Resource::Gpu) > 0) == (self.total.gpu_milli > 0);
+        (is_rival && self.state.pools.apart_from(&victim.pool, &self.by.pool).all(keeps_reservation)).then_some(reason)
+    }
+
+    /// Returns a function for what a leaf or a pool above it has without the other victims. `has` is what one leaf has.
+    fn kept<'k>(
+        &'k self,
+        leaf: &'k PoolName,
+        released: Released<'k>,
+        has: fn(&Ledger<'r>, &PoolName, &Resource) -> u64,
+    ) -> impl Fn(&PoolName, &Resource) -> u64 + 'k {
+        move |pool, resource| {
+            let of_leaf = |other: &PoolName| {
+                let gone = if other == leaf { released.own } else { of(released.others, other) };
+                has(self.ledger, other, resource).saturating_sub(gone.of(resource))
+            };
+            if pool == leaf { of_leaf(leaf) } else { self.ledger.leaves_below(pool).map(of_leaf).sum() }
+        }
+    }
+
+    /// Returns true if the gang is within the reservation of its pool, or of one above it that `other` is not part of.
+    pub fn is_reserved_against(&self, other: &PoolName) -> bool {
+        let kept = self.kept(&self.by.pool, Released::nothing(), Ledger::will_hold);
+        let is_main =
+            |resource: &Resource| if self.total.gpu_milli > 0 { is_gpu(resource) } else { *resource == Resource::Cpu };
+        self.state.pools.apart_from(&self.by.pool, other).any(|pool| {
+            self.needs.iter().filter(|(resource, _)| is_main(resource)).any(|(resource, more)| {
+                let reserved = reservation(self.state, pool, resource);
+                more <= reserved && kept(pool, resource) <= reserved - more
+            })
         })
     }
 
-    /// Returns why members of another pool hold what the gang is entitled to, if they do. `kept` is what their pool has.
+    /// Returns how many GPUs a pool can lose before it, or a pool above it, is below its reservation. `None` without one.
+    pub fn unreserved_gpus(&self, leaf: &PoolName) -> Option<u64> {
+        let kept = self.kept(leaf, Released::nothing(), Ledger::keeps);
+        let of_pools = self.state.pools.apart_from(leaf, &self.by.pool).flat_map(|pool| {
+            let gpus = self.needs.0.keys().filter(|resource| is_gpu(resource));
+            gpus.map(move |resource| (pool, resource, reservation(self.state, pool, resource)))
+        });
+        let reserving = of_pools.filter(|(.., reserved)| *reserved > 0);
+        reserving.map(|(pool, resource, reserved)| kept(pool, resource).saturating_sub(reserved)).min()
+    }
+
+    /// Returns why members of another pool hold what the gang is entitled to, if they do. Their pool must exceed its
+    /// entitlement, and so must each pool above it that the gang is not part of. `kept_in` is what a pool has.
     fn borrowed_beside(
         &self,
         victim: &Workload,
         members: &[GroupPlacement],
-        kept: impl Fn(&Resource) -> u64 + Copy,
+        kept_in: &impl Fn(&PoolName, &Resource) -> u64,
     ) -> Option<PreemptionReason> {
+        let kept = |resource: &Resource| kept_in(&victim.pool, resource);
+        let borrows_above = |resource: &Resource| {
+            let mut above = self.state.pools.apart_from(&victim.pool, &self.by.pool).skip(1);
+            above.all(|pool| kept_in(pool, resource) > self.ledger.entitled(pool).of(resource))
+        };
         let uses_gpus = self.total.gpu_milli > 0;
         let excess = |of_gpus: bool| {
             self.needs.0.keys().filter(|resource| is_gpu(resource) == of_gpus).find_map(|resource| {
@@ -155,7 +242,7 @@ impl<'r> Rights<'r> {
                 let reason = || PreemptionReason::OverEntitlement { resource: resource.clone(), held, entitled };
                 let is_own =
                     || *resource == Resource::Gpu && self.ledger.reserves_models(&victim.pool, &holds(members), kept);
-                (holds_any(members, resource) && !is_own()).then(reason)
+                (holds_any(members, resource) && !is_own() && borrows_above(resource)).then(reason)
             })
         };
         let scarce = excess(uses_gpus);
@@ -221,7 +308,8 @@ impl<'r> Rights<'r> {
     ) -> Option<&'m Resource> {
         let released = of(released, &self.by.pool);
         let fits = |resource: &Resource| {
-            (may_replace && released.of(resource) >= more.of(resource))
+            self.basis == PreemptionBasis::Turn
+                || (may_replace && released.of(resource) >= more.of(resource))
                 || self.ledger.has_room_for(&self.by.pool, resource, more, released)
         };
         more.iter().map(|(resource, _)| resource).find(|resource| !fits(resource))

@@ -14,7 +14,7 @@ use protocol::workload::GroupNeed;
 
 use super::{Attempt, Workload};
 
-/// What is added to each member, by group.
+/// The resources that are added to each member, by group.
 pub type Additions = BTreeMap<GroupName, Resources>;
 
 impl Workload {
@@ -70,7 +70,9 @@ impl Workload {
     pub fn explain_additions(&self) -> Option<String> {
         let additions = self.additions.as_ref().filter(|_| !self.phase.is_terminal())?;
         let describe = |(group, added): (&GroupName, &Resources)| {
-            format!("{} CPU and {} of memory to each pod of {group}", Cpu(added.cpu_milli), Memory(added.memory_mib))
+            let cpu = (added.cpu_milli > 0).then(|| format!("{} CPU", Cpu(added.cpu_milli)));
+            let memory = (added.memory_mib > 0).then(|| format!("{} of memory", Memory(added.memory_mib)));
+            format!("{} to each pod of {group}", Vec::from_iter(cpu.into_iter().chain(memory)).join(" and "))
         };
         let groups: Vec<String> = additions.iter().map(describe).collect();
         Some(format!("a cluster has added {}, which is planned and charged too", groups.join(", ")))

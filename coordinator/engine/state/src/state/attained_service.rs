@@ -87,6 +87,17 @@ impl Workload {
         declared.filter(|all| *all > attained).map_or(attained, |all| all - attained)
     }
 
+    /// Returns when a running attempt has had its quantum, or else reaches its next step.
+    pub fn next_step_at(&self, attempt: &Attempt, now: UnixMs) -> Option<UnixMs> {
+        let quantum_end = attempt.running_at?.plus(QUANTUM_MS);
+        if quantum_end > now {
+            return Some(quantum_end);
+        }
+        let attained = self.attained_service(now);
+        let missing = step(attained).checked_mul(STEP_FACTOR)?.max(FIRST_STEP) - attained;
+        Some(now.plus(missing.saturating_mul(1_000).div_ceil(size(&attempt.placement).max(1))))
+    }
+
     /// Returns by how much its service delays it in its pool's queue, in ms.
     pub(crate) fn queue_delay(&self, pools: &Pools, now: UnixMs) -> u64 {
         pools.spec(&self.pool).map_or(0, |pool| self.delay_in(pool, now))

@@ -103,6 +103,11 @@ pub struct Attempt {
 }
 
 impl Attempt {
+    /// Returns true if it has ended after all members had run for [`PROGRESS_MS`].
+    pub fn has_run_long(&self) -> bool {
+        self.running_at.zip(self.ended_at).is_some_and(|(since, end)| end.0.saturating_sub(since.0) >= PROGRESS_MS)
+    }
+
     /// Creates an attempt that begins now. `incarnation` and `launch` are of the agent that starts
     /// it.
     pub(crate) fn begun(

@@ -1,5 +1,5 @@
 //! The planner's memory from one plan to the next: since when a condition has lasted,
-//! reservations, claims, and entitlement credit.
+//! reservations, claims, and balances.
 //!
 //! The leader writes it to the log from time to time (`commands::remember`). So the next leader
 //! continues from there, and every replica can explain why a workload waits.
@@ -11,10 +11,11 @@ use imbl::{OrdMap, OrdSet};
 use protocol::control::GroupPlacement;
 use protocol::ids::{AttemptNumber, ClusterName, CommandNumber, NodeName, PoolName, Uid, UnixMs};
 use protocol::pool::Resource;
+use protocol::resources::Span;
 use record::Record;
 
 use super::Tenant;
-use super::credit::EntitlementCredit;
+use super::balances::Balances;
 use super::reasons::ReservationHolder;
 use crate::level::Level;
 
@@ -30,7 +31,7 @@ const REWRITE_AFTER_MS: u64 = 5 * 60_000;
 pub struct PlannerMemory {
     /// When the plan was made that left it.
     pub at: UnixMs,
-    /// How long a condition must last before workloads are preempted for it, in ms.
+    /// The reclaim delay of the pools that set none, in ms.
     pub reclaim_after_ms: u64,
     /// Unused. Releases before 0.3.0 require it.
     over_entitlement: BTreeMap<(PoolName, Resource), UnixMs>,
@@ -44,8 +45,8 @@ pub struct PlannerMemory {
     pub reservations: Reservations,
     /// Since when attempts with an idle timeout have been idle.
     pub idle_since: IdleSince,
-    /// The pools' entitlement credit.
-    pub credit: EntitlementCredit,
+    /// The balances of pools and users.
+    pub balances: Balances,
     /// Since when pools have had blocked gangs without interruption.
     #[n(9, default, level = 7)]
     pub blocked_pools: BTreeMap<PoolName, UnixMs>,
@@ -75,6 +76,12 @@ pub struct LocalMemory {
     pub fits_since: OrdMap<Uid, UnixMs>,
     /// When the users of fair-share pools last got capacity.
     pub served_at: OrdMap<(PoolName, Tenant), UnixMs>,
+    /// When the planner last looked for gangs that are due a turn.
+    pub turns_decided_at: Option<UnixMs>,
+    /// The pools of the workloads that have got turns, and the ends of those turns.
+    pub turns: OrdMap<Uid, (PoolName, UnixMs)>,
+    /// The failed attempts whose nodes were earmarked. An earmark that was taken over is not made again.
+    pub recovering: OrdSet<(Uid, AttemptNumber)>,
 }
 
 /// The progress of the searches that take several plans on a large fleet (`queue::review`).
@@ -127,9 +134,15 @@ pub struct Claim {
     /// When it was made, or the oldest claim that it has taken over.
     #[n(10, default)]
     pub made_at: UnixMs,
+    /// The length of the gang's turn, if it gets one.
+    #[n(11, default, level = 8)]
+    pub turn: Option<Span>,
+    /// Set if the placement is only the part that is left of a failed attempt. A new leader derives such claims anew.
+    #[n(skip)]
+    pub kept_until: Option<UnixMs>,
 }
 
-/// The nodes on which a gang waits for its victims to reach their minimum run time.
+/// The nodes on which a gang waits for its victims to reach their minimum run time, or the end of their turns.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Earmark {
     /// The cluster of the nodes.
@@ -138,6 +151,8 @@ pub struct Earmark {
     pub nodes: Vec<NodeName>,
     /// When the earmark ends.
     pub until: UnixMs,
+    /// True if the gang waits for a turn.
+    pub is_turn: bool,
 }
 
 /// Nodes that are reserved for a waiting gang.
@@ -176,7 +191,7 @@ impl PlannerMemory {
             consolidation_from: BTreeMap::new(),
             reservations: Reservations::new(),
             idle_since: IdleSince::new(),
-            credit: EntitlementCredit::default(),
+            balances: Balances::default(),
             blocked_pools: BTreeMap::new(),
             claims: vec![],
             local: LocalMemory::default(),
@@ -193,6 +208,7 @@ impl PlannerMemory {
                 level,
                 next_scale_search: self.local.next_scale_search,
                 lacks_frames_since: self.local.lacks_frames_since,
+                turns_decided_at: self.local.turns_decided_at,
                 ..LocalMemory::default()
             },
             ..Self::new(self.reclaim_after_ms)
@@ -205,6 +221,10 @@ impl PlannerMemory {
     /// while no leader looked is unknown.
     pub fn news(&self, written: &PlannerMemory) -> Option<PlannerMemory> {
         let mut news = PlannerMemory { idle_since: IdleSince::new(), local: LocalMemory::default(), ..self.clone() };
+        news.claims.retain(|claim| claim.kept_until.is_none());
+        if self.local.level < Level(8) {
+            news.balances.forget_users();
+        }
         if self.local.level < Level(7) {
             news.blocked_pools.clear();
             news.claims.clear();
@@ -213,9 +233,8 @@ impl PlannerMemory {
             && news.blocked == written.blocked
             && news.reservations == written.reservations
             && news.claims == written.claims
-            && news.credit == written.credit.at(news.credit.noted_at());
-        let nothing =
-            news.blocked_pools.is_empty() && news.blocked.is_empty() && news.credit == EntitlementCredit::default();
+            && news.balances == written.balances.at(news.balances.noted_at());
+        let nothing = news.blocked_pools.is_empty() && news.blocked.is_empty() && news.balances.is_empty();
         let is_recent = news.at.0.saturating_sub(written.at.0) < REWRITE_AFTER_MS;
         (!known || !(nothing || is_recent)).then_some(news)
     }
@@ -234,7 +253,7 @@ impl PlannerMemory {
             consolidation_from: self.consolidation_from.iter().map(|(uid, from)| (*uid, later(from))).collect(),
             reservations: self.reservations.clone(),
             idle_since: IdleSince::new(),
-            credit: self.credit.after_a_gap(unobserved),
+            balances: self.balances.after_a_gap(unobserved),
             blocked_pools: self.blocked_pools.iter().map(|(pool, since)| (pool.clone(), later(since))).collect(),
             claims: self.claims.clone(),
             local: LocalMemory::default(),
@@ -271,10 +290,5 @@ impl PlannerMemory {
     /// it.
     pub fn consolidation_from(&self, uid: Uid) -> Option<UnixMs> {
         self.consolidation_from.get(&uid).copied()
-    }
-
-    /// Returns when the next consolidation pays off, if one is known.
-    pub fn next_consolidation(&self, now: UnixMs) -> Option<UnixMs> {
-        self.consolidation_from.values().copied().filter(|from| *from > now).min()
     }
 }

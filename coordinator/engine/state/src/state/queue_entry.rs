@@ -52,6 +52,11 @@ pub struct EquivalenceClass {
     pub preemptible: Preemptible,
     /// The basis of its expected duration, unless it is preemptible and may be backfilled regardless.
     duration: Option<(Namespace, Option<Span>, Option<Span>)>,
+    /// The time after which it has saved or ended, if it declares one. That decides where it may be backfilled. It is
+    /// rounded, because exact times would give each workload a class of its own.
+    progress: Option<u64>,
+    /// Whether it has lost so much work that it is not backfilled without an estimate.
+    has_lost_work: bool,
     /// The properties that it shares with gangs of other sizes and pools.
     pub family: Arc<Family>,
     /// The needs of each group.
@@ -104,12 +109,18 @@ pub fn main_group(gang: &[GroupNeed]) -> Option<usize> {
     })
 }
 
+/// Rounds a number down to its four highest bits.
+fn within_an_eighth(number: u64) -> u64 {
+    let dropped = number.max(1).ilog2().saturating_sub(3);
+    number >> dropped << dropped
+}
+
 impl EquivalenceClass {
     fn of(workload: &Workload) -> Self {
         let spec = &workload.spec;
         let gang = workload.gang();
         let main = main_group(&gang).map(|index| &gang[index]);
-        let duration = || (workload.key.namespace.clone(), spec.expected_duration, workload.longest_run());
+        let duration = || (workload.key.namespace.clone(), workload.declared_ms().map(Span), workload.longest_run());
         Self {
             total: gang.iter().fold(Resources::ZERO, |sum, group| sum + group.each.times(group.count.into())),
             main: main.map(|group| (group.each, group.count)).unwrap_or_default(),
@@ -118,6 +129,12 @@ impl EquivalenceClass {
             tenant: Tenant::of(workload),
             preemptible: spec.preemptible,
             duration: (spec.preemptible == Preemptible::No).then(duration),
+            progress: [spec.checkpoint_interval, workload.declared_ms().map(Span), workload.longest_run()]
+                .into_iter()
+                .flatten()
+                .min()
+                .map(|span| within_an_eighth(span.0)),
+            has_lost_work: workload.lost_ms() >= super::PROGRESS_MS,
             family: Arc::new(Family::of(workload, main)),
             identity: PodIdentity::of(workload, &gang),
             gang,

@@ -324,4 +324,10 @@ pub enum PreemptionReason {
     /// Its cpu or memory keeps the other workload from GPUs to which that is entitled.
     #[n(6, level = 7)]
     StrandsGpus,
+    /// Its pool exceeds its reservation, and the other workload's pool does not.
+    #[n(7, level = 8)]
+    BeyondReservation,
+    /// It has had its turn, and the other workload's pool is further behind.
+    #[n(8, level = 8)]
+    Turn,
 }

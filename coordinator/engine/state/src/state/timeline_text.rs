@@ -145,6 +145,12 @@ impl fmt::Display for PreemptionReason {
             PreemptionReason::StrandsGpus => {
                 f.write_str("its cpu or memory kept the other workload from GPUs to which that is entitled")
             }
+            PreemptionReason::BeyondReservation => {
+                f.write_str("its pool exceeded its reservation, and the other workload is within that of its own pool")
+            }
+            PreemptionReason::Turn => {
+                f.write_str("it has had its turn, and the other workload's pool is further behind")
+            }
             PreemptionReason::Backfilled => {
                 f.write_str("it was backfilled, and has to end when the workload ahead of it can start")
             }

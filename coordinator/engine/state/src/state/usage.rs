@@ -1,6 +1,7 @@
 //! The usage and demand of each pool. It is derived from the workloads, updated with
 //! them, and never stored.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use imbl::OrdMap;
@@ -45,7 +46,7 @@ pub struct Usage {
 pub struct TasksAhead {
     /// All of them.
     pub all: u64,
-    /// Those that are not queued yet.
+    /// The tasks that are not queued yet.
     pub waiting: u64,
 }
 
@@ -63,7 +64,14 @@ fn count(each: &Resources, members: u32, model: Option<&Sku>, mut to: impl FnMut
     }
 }
 
-fn count_needed(group: &GroupNeed, to: impl FnMut(Resource, u64)) {
+/// Returns the local disk that each member of a group requests, in MiB.
+fn disk_of(group: &GroupNeed) -> u64 {
+    let rules = group.constraints.as_ref().and_then(|constraints| constraints.rules.as_ref());
+    rules.and_then(|rules| rules.resources.get("ephemeral-storage")).map_or(0, |bytes| bytes.div_ceil(1 << 20))
+}
+
+fn count_needed(group: &GroupNeed, mut to: impl FnMut(Resource, u64)) {
+    to(Resource::Disk, disk_of(group).saturating_mul(group.count.into()));
     count(&group.each, group.count, group.skus.first().filter(|_| group.skus.len() == 1), to);
 }
 
@@ -89,11 +97,35 @@ pub fn holds<'a>(placement: impl IntoIterator<Item = &'a GroupPlacement>) -> Amo
     sum
 }
 
+impl Workload {
+    /// Returns what its placed groups hold, with the local disk that only its specification tells.
+    pub fn holds<'a>(&self, placement: impl IntoIterator<Item = &'a GroupPlacement>) -> Amounts {
+        let placement = Vec::from_iter(placement);
+        let mut sum = holds(placement.iter().copied());
+        sum.add(Resource::Disk, self.disk_of(placement));
+        sum
+    }
+
+    fn disk_of<'a>(&self, placement: impl IntoIterator<Item = &'a GroupPlacement>) -> u64 {
+        if self.spec.manifest.is_none() && self.spec.pod_template.is_none() {
+            return 0;
+        }
+        let gang = LazyCell::new(|| self.spec.gang());
+        let of_group = |placed: &GroupPlacement| {
+            let each = gang.iter().find(|group| group.name == placed.group).map_or(0, disk_of);
+            each.saturating_mul(members(placed).into())
+        };
+        placement.into_iter().map(of_group).fold(0, u64::saturating_add)
+    }
+}
+
 /// Returns true if placed groups hold any of a resource.
 pub fn holds_any(placement: &[GroupPlacement], resource: &Resource) -> bool {
     placement.iter().filter(|group| members(group) > 0).any(|group| match resource {
         Resource::Cpu => group.each.cpu_milli > 0,
         Resource::Memory => group.each.memory_mib > 0,
+        // A placement does not tell.
+        Resource::Disk => true,
         Resource::Gpu => group.each.gpu_milli > 0,
         Resource::Model(sku) => group.each.gpu_milli > 0 && group.sku.as_ref() == Some(sku),
     })
@@ -137,6 +169,8 @@ impl Usage {
             }
         }
         let Some(attempt) = workload.live_attempt() else { return };
+        change(&mut self.held, Resource::Disk, workload.disk_of(attempt.held()));
+        change(&mut self.ending, Resource::Disk, workload.disk_of(attempt.ending()));
         for group in attempt.held() {
             count_placed(group, members(group), |resource, amount| change(&mut self.held, resource, amount));
         }

@@ -127,7 +127,7 @@ pub struct Workload {
     #[serde(skip)]
     #[n(91, default, level = 7)]
     pub is_over_budget: bool,
-    /// What a cluster has added to its pods.
+    /// The resources that a cluster has added to its pods.
     #[serde(skip)]
     #[n(92, default, level = 8)]
     pub additions: Option<Arc<super::Additions>>,

@@ -89,6 +89,11 @@ impl Claims {
                 }
             }
         }
+        for job in &snapshot.recovering {
+            let sites = job.sites.iter().cloned().collect();
+            self.claims
+                .insert(job.workload.uid, Claim { job: job.clone(), sites, nodes: BTreeSet::new(), seen_ms: now_ms });
+        }
         self.claims.retain(|_, claim| now_ms <= claim.seen_ms + LINGER_MS);
         self.announced.retain(|uid| self.claims.contains_key(uid));
     }

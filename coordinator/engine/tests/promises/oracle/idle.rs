@@ -1,15 +1,16 @@
 //! No GPU is idle for long while a ready preemptible job fits, unless a limit, a STATIC reservation or a claim keeps
-//! the job from it.
+//! the job from it, or the job would lose its work to an earmark.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use protocol::ids::Uid;
-use protocol::pool::Amounts;
+use protocol::pool::{Amounts, Resource};
 use protocol::resources::Resources;
 use protocol::workload::Preemptible;
 
 use super::claims::Claims;
-use super::snapshot::{Footprint, Snapshot};
+use super::quotas::spec;
+use super::snapshot::{Footprint, Job, Snapshot};
 use super::witness::{Question, Right};
 use super::{MAX_JOBS, Promise, SLACK_MS, Trial, Violation};
 
@@ -24,6 +25,8 @@ pub struct IdleCapacity {
     /// only the rest has been idle throughout.
     used_since: VecDeque<(u64, Vec<Resources>)>,
     fits: BTreeMap<Uid, Fit>,
+    /// The waiting jobs that may have earmarks. An earmark outlasts a dip of the entitlement.
+    holders: BTreeSet<Uid>,
 }
 
 impl IdleCapacity {
@@ -44,9 +47,22 @@ impl IdleCapacity {
             self.used_since.pop_front();
         }
         let earlier = std::mem::take(&mut self.fits);
+        let holders = snapshot
+            .waiting
+            .iter()
+            .filter(|job| self.holders.contains(&job.workload.uid) || may_get_earmark(snapshot, job));
+        let holders = Vec::from_iter(holders);
+        self.holders = holders.iter().map(|job| job.workload.uid).collect();
+        let may_meet_earmark = |job: &Job| {
+            let mut others = holders.iter().filter(|other| other.workload.uid != job.workload.uid);
+            others.any(|other| other.sites.iter().any(|site| job.sites.iter().any(|own| own.0 == site.0)))
+        };
         let candidates = snapshot.waiting.iter().filter(|job| {
             let may_fit = |site| snapshot.fleet.may_fit(&job.gang, site, |node| snapshot.used[node]);
-            job.uses_gpus() && job.workload.spec.preemptible == Preemptible::Yes && job.sites.iter().any(may_fit)
+            job.uses_gpus()
+                && job.workload.spec.preemptible == Preemptible::Yes
+                && !job.has_failed()
+                && job.sites.iter().any(may_fit)
         });
         for job in candidates.take(MAX_JOBS) {
             let workload = &job.workload;
@@ -54,7 +70,7 @@ impl IdleCapacity {
             let ahead = &Amounts::default();
             let fits =
                 |used| Question { snapshot, job, right: Right::Borrowing, used, ahead, rivals }.witness().is_some();
-            if !fits(&snapshot.used) {
+            if !fits(&snapshot.used) || (job.saves_rarely() && may_meet_earmark(job)) {
                 continue;
             }
             let since_ms = earlier.get(&workload.uid).map_or(now_ms, |fit| fit.since_ms);
@@ -66,4 +82,13 @@ impl IdleCapacity {
         }
         Ok(())
     }
+}
+
+/// Returns true if a waiting job may get an earmark now.
+fn may_get_earmark(snapshot: &Snapshot, job: &Job) -> bool {
+    // Turns are decided every ten minutes.
+    snapshot.now_ms >= 600_000
+        || spec(snapshot.state, job.pool()).gives_way_within()
+        || snapshot.is_entitled(job.pool(), &snapshot.held_later, &job.demand())
+        || snapshot.entitled.of(job.pool(), &Resource::Gpu) == snapshot.fleet.total.of(&Resource::Gpu)
 }

@@ -5,15 +5,17 @@
 //! violation but does not invent one. [`Coverage`] shows how often a promise applied.
 //!
 //! It models whole GPUs, GPU models, required regions, and gangs with at most one group that uses GPUs. Queues must be
-//! in the order of submission. The promises are suspended while a pool has a credit grant.
+//! in the order of submission. A job that has failed avoids places, so only its recovery has a deadline.
 
 mod claims;
 mod idle;
 mod owed;
 mod preemptions;
 mod quotas;
+mod recovery;
 mod reservations;
 mod snapshot;
+mod victims;
 mod witness;
 
 use engine::State;
@@ -26,7 +28,10 @@ use protocol::sku::Sku;
 use claims::Claims;
 use idle::IdleCapacity;
 use owed::Debts;
+#[allow(unused_imports, reason = "the simulation has its own programs")]
+pub use owed::unsaved_part;
 use preemptions::Handovers;
+use recovery::Recoveries;
 use reservations::StaticReservations;
 use snapshot::{Fleet, Snapshot};
 
@@ -54,6 +59,9 @@ pub enum Promise {
     MinRunTimeHolds,
     StaticReservationsStayFree,
     PreemptionsCease,
+    ReservationsHoldAlongTheTree,
+    FailedGangsKeepTheirNodes,
+    TurnsLetJobsFinish,
 }
 
 #[derive(Debug, Clone)]
@@ -91,6 +99,10 @@ pub enum Trial {
     MinRunTime,
     /// Members were placed while another pool had an unused STATIC reservation.
     StaticReservation,
+    /// A job was bound again after an eviction, while it had a deadline.
+    Recovered,
+    /// An attempt was preempted for the turn of another pool.
+    Turn,
 }
 
 /// How often each situation occurred.
@@ -104,6 +116,7 @@ pub struct Oracle {
     idle: IdleCapacity,
     handovers: Handovers,
     reservations: StaticReservations,
+    recoveries: Recoveries,
     pub coverage: Coverage,
 }
 
@@ -117,19 +130,17 @@ impl Oracle {
             idle: IdleCapacity::default(),
             handovers: Handovers::default(),
             reservations: StaticReservations::default(),
+            recoveries: Recoveries::default(),
             coverage: Coverage::new(),
         }
     }
 
     /// Checks all deadlines. It must see every state that lasts, and should be called at least once a second.
     pub fn observe(&mut self, state: &State, now_ms: u64) -> Result<(), Violation> {
-        if !state.pools.credit_grants().is_empty() {
-            self.suspend();
-            return Ok(());
-        }
         let snapshot = Snapshot::new(&self.fleet, state, now_ms);
         self.claims.observe(&snapshot);
         self.reservations.observe(&snapshot)?;
+        self.recoveries.observe(&snapshot)?;
         self.handovers.observe(&snapshot, &self.claims, self.reclaim_after_ms)?;
         self.idle.observe(&snapshot, &self.claims)?;
         self.debts.observe(&snapshot, &self.claims, &self.handovers, self.reclaim_after_ms)
@@ -141,6 +152,16 @@ impl Oracle {
         self.idle = IdleCapacity::default();
         self.handovers.suspend();
         self.reservations = StaticReservations::default();
+        self.recoveries = Recoveries::default();
+    }
+
+    /// Notes that a node is gone.
+    #[allow(dead_code, reason = "the simulation suspends the promises instead")]
+    pub fn lose(&mut self, cluster: &ClusterName, name: &NodeName) {
+        let mut nodes = self.fleet.nodes.clone();
+        nodes[self.fleet.clusters[cluster][name]].total = Resources::ZERO;
+        self.fleet = Fleet::new(nodes);
+        self.suspend();
     }
 
     /// Checks a command that has succeeded, with the state after it.
@@ -150,7 +171,8 @@ impl Oracle {
                 let handover = self.handovers.bound(&state.workloads[&binding.key]);
                 let debt = self.debts.bound(binding.uid).filter(|_| handover.is_some());
                 let borrowed = self.idle.bound(binding.uid);
-                self.count([handover, debt, borrowed].into_iter().flatten());
+                let recovered = self.recoveries.bound(binding.uid);
+                self.count([handover, debt, borrowed, recovered].into_iter().flatten());
                 self.placed(state, binding.uid, &binding.placement);
                 self.claims.bound(binding.uid);
             }
@@ -159,9 +181,14 @@ impl Oracle {
                 self.claims.preempted(preemption);
                 self.handovers.preempted(preemption, state)?;
                 self.count(preemptions::check_min_run_times(preemption, state)?);
+                self.count(victims::check_turns(preemption, state)?);
+                victims::check_tree(preemption, &Snapshot::new(&self.fleet, state, state.now.0))?;
             }
             Command::Submit { .. } | Command::Cancel { .. } | Command::SetPool { .. } => self.handovers.disturb(),
-            Command::Report { report, .. } if preemptions::ended_by_itself(report) => self.handovers.disturb(),
+            Command::Report { report, .. } if preemptions::ended_by_itself(report) => {
+                self.handovers.disturb();
+                self.recoveries.ended(report.attempt.workload, state);
+            }
             _ => {}
         }
         Ok(())

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use engine::state::Workload;
 use protocol::ids::{PoolName, Uid};
 use protocol::pool::{Amounts, Resource, WithinPool};
 use protocol::workload::Preemptible;
@@ -14,6 +15,9 @@ use super::snapshot::{Job, Snapshot, Tenant};
 use super::witness::{Question, Right};
 use super::{MAX_JOBS, Promise, SLACK_MS, Trial, Violation};
 
+/// How long the planner waits for a job beyond its declared end.
+const OVERRUN_MS: u64 = 3_000;
+
 struct Debt {
     right: Right,
     since_ms: u64,
@@ -21,6 +25,8 @@ struct Debt {
     /// can't postpone the deadline for ever.
     protected_ms: u64,
     grace_ms: u64,
+    /// Until when the planner may have waited for a declared end instead of preempting.
+    awaited_until_ms: u64,
 }
 
 #[derive(Default)]
@@ -51,13 +57,15 @@ impl Debts {
         let mut queues: BTreeMap<&PoolName, Ahead> = BTreeMap::new();
         // The planner may wait for other attempts than those of the witness.
         let ending_grace_ms = snapshot.ending.iter().map(grace_ms).max().unwrap_or(0);
+        let declared_ends = snapshot.running.iter().filter_map(|tenant| awaited_end_ms(tenant, now_ms));
+        let awaited_ms = declared_ends.max().unwrap_or(0).saturating_sub(now_ms);
         for job in &snapshot.waiting {
             let uid = job.workload.uid;
             let ahead = queues.entry(job.pool()).or_default();
             let debt = earlier.remove(&uid).filter(|_| !handovers.is_excused(uid));
             let found = match handovers.includes(uid) {
                 true => debt.as_ref().map(|debt| (debt.right, vec![])),
-                false if ahead.jobs >= MAX_JOBS => None,
+                false if ahead.jobs >= MAX_JOBS || job.has_failed() => None,
                 false => witness(snapshot, claims, job, ahead),
             };
             ahead.jobs += 1;
@@ -65,14 +73,18 @@ impl Debts {
                 ahead.unclaimed.add_all(&job.needs_at_most());
             }
             let Some((right, victims)) = found else { continue };
-            let mut debt = debt.unwrap_or(Debt { right, since_ms: now_ms, protected_ms: 0, grace_ms: 0 });
+            let mut debt =
+                debt.unwrap_or(Debt { right, since_ms: now_ms, protected_ms: 0, grace_ms: 0, awaited_until_ms: 0 });
             debt.grace_ms = debt.grace_ms.max(ending_grace_ms);
+            if awaited_ms > 0 {
+                debt.awaited_until_ms = now_ms + awaited_ms;
+            }
             for victim in &victims {
                 let until_ms = protected_until(snapshot.state, victim.workload, victim.attempt);
                 debt.protected_ms = debt.protected_ms.max(until_ms.unwrap_or(0).saturating_sub(now_ms));
                 debt.grace_ms = debt.grace_ms.max(grace_ms(victim));
             }
-            let stopped_by_ms = debt.since_ms + reclaim_after_ms + debt.protected_ms;
+            let stopped_by_ms = (debt.since_ms + reclaim_after_ms + debt.protected_ms).max(debt.awaited_until_ms);
             if now_ms > stopped_by_ms + debt.grace_ms + SLACK_MS {
                 let names: Vec<_> = victims.iter().take(16).map(|victim| victim.workload.key.name.as_str()).collect();
                 return Promise::OwedCapacityArrives.broken(format!(
@@ -84,6 +96,21 @@ impl Debts {
         }
         Ok(())
     }
+}
+
+/// Returns what is left of a job's run time after the checkpoints of its earlier attempts, or all if that would be nothing.
+pub fn unsaved_part(workload: &Workload, whole_ms: u64) -> u64 {
+    let Some(interval) = workload.spec.checkpoint_interval else { return whole_ms };
+    let runs = workload.attempts.iter().filter_map(|attempt| Some(attempt.ended_at?.0 - attempt.running_at?.0));
+    let saved_ms: u64 = runs.map(|ms| ms / interval.0 * interval.0).sum();
+    whole_ms.checked_sub(saved_ms).filter(|left| *left > 0).unwrap_or(whole_ms)
+}
+
+/// Returns until when a victim is spared because it is about to end anyway.
+pub fn awaited_end_ms(victim: &Tenant, now_ms: u64) -> Option<u64> {
+    let end_ms =
+        victim.attempt.running_at?.0 + unsaved_part(victim.workload, victim.workload.spec.expected_duration?.0);
+    (end_ms <= now_ms + grace_ms(victim)).then_some(end_ms + OVERRUN_MS)
 }
 
 fn grace_ms(tenant: &Tenant) -> u64 {
@@ -98,6 +125,10 @@ fn witness<'a>(
 ) -> Option<(Right, Vec<&'a Tenant<'a>>)> {
     // It can't be a backfill, so it has to leave alone what is reserved for a job ahead of it in its pool.
     if job.workload.spec.preemptible == Preemptible::No && (ahead.jobs > 0 || !fits_reservation(snapshot, job)) {
+        return None;
+    }
+    // The same goes for a job that would be stopped there before it could save.
+    if job.saves_rarely() && ahead.jobs > 0 {
         return None;
     }
     let rights: &[Right] = match spec(snapshot.state, job.pool()).preemption_within {

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use engine::commands::Preemption;
+use engine::commands::{Preemption, PreemptionBasis};
 use engine::state::{Attempt, Workload};
 use engine::{Phase, State};
 use protocol::control::{AttemptReport, AttemptState};
@@ -13,6 +13,7 @@ use protocol::pool::{Amounts, Resource};
 use protocol::workload::Preemptible;
 
 use super::claims::Claims;
+use super::owed::awaited_end_ms;
 use super::quotas::{path, spec};
 use super::snapshot::{Job, Snapshot, Tenant};
 use super::{Promise, SLACK_MS, Trial, Violation};
@@ -105,6 +106,10 @@ impl Handovers {
             };
             self.pending.insert(handover.workload.uid, handover);
         }
+        // Turns go on for as long as their jobs run.
+        if preemption.basis == PreemptionBasis::Turn {
+            self.disturb();
+        }
         let shrunk = preemption.shrinks.iter().map(|shrink| (shrink.uid, &shrink.key));
         for (uid, key) in preemption.victims.iter().map(|victim| (victim.uid, &victim.key)).chain(shrunk) {
             let repeats = self.repeats.entry((preemption.by_uid, uid)).or_default();
@@ -135,6 +140,10 @@ impl Handovers {
                 handover.owed_rivals.extend(owed_rivals(snapshot, claims, *uid, reclaim_after_ms));
             }
             handover.is_excused |= handover.owed_rivals.iter().any(|rival| claims.includes(*rival));
+            // It may have counted on a declared end, and may then have to preempt that job after all.
+            let awaited = snapshot.running.iter().filter_map(|tenant| awaited_end_ms(tenant, handover.decided_ms));
+            handover.is_excused |=
+                handover.trial != Trial::Moved && awaited.max().is_some_and(|end_ms| end_ms >= handover.decided_ms);
             if oldest_stop_ms.is_some_and(|at_ms| at_ms <= handover.decided_ms + SAME_DECISION_MS) {
                 handover.blocked_ms = now_ms;
             }

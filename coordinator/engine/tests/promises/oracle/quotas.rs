@@ -38,6 +38,11 @@ pub fn path<'a>(state: &'a State, pool: &'a PoolName) -> impl Iterator<Item = &'
     std::iter::successors(Some(pool), |pool| spec(state, pool).parent.as_ref())
 }
 
+/// Returns a pool and those above it, as far as they are not above `other` too.
+pub fn apart_from<'a>(state: &'a State, pool: &'a PoolName, other: &'a PoolName) -> impl Iterator<Item = &'a PoolName> {
+    path(state, pool).filter(move |own| path(state, other).all(|shared| shared != *own))
+}
+
 /// The children of each pool, by name. Those of `None` are the roots.
 struct Tree<'a>(BTreeMap<Option<&'a PoolName>, Vec<(&'a PoolName, &'a PoolSpec)>>);
 
@@ -90,7 +95,28 @@ fn is_admissible(state: &State, job: &Job) -> bool {
 fn demands(snapshot: &Snapshot) -> ByPool {
     let mut demands = snapshot.held.clone();
     let waiting = || snapshot.waiting.iter().filter(|job| is_admissible(snapshot.state, job));
-    waiting().for_each(|job| demands.add(snapshot.state, job.pool(), &job.demand()));
+    let mut firm: BTreeMap<&PoolName, Amounts> = BTreeMap::new();
+    for tenant in snapshot
+        .running
+        .iter()
+        .chain(&snapshot.ending)
+        .filter(|tenant| tenant.workload.spec.preemptible == Preemptible::No)
+    {
+        firm.entry(&tenant.workload.pool).or_default().add_all(&tenant.holds);
+    }
+    let backs_off = |job: &&Job| job.workload.not_before.is_some_and(|at| at.0 > snapshot.now_ms);
+    for job in waiting().chain(snapshot.recovering.iter().filter(backs_off)) {
+        // Non-preemptible jobs ask for no more than the reservation can hold.
+        if job.workload.spec.preemptible == Preemptible::No {
+            let mut total = firm.get(job.pool()).cloned().unwrap_or_default();
+            total.add_all(&job.demand());
+            if !is_guaranteed(snapshot.state, job, &total) {
+                continue;
+            }
+            firm.insert(job.pool(), total);
+        }
+        demands.add(snapshot.state, job.pool(), &job.demand());
+    }
     for demand in demands.0.values_mut() {
         for (model, total) in snapshot.fleet.total.iter().filter(|(resource, _)| matches!(resource, Resource::Model(_)))
         {

@@ -15,6 +15,7 @@ use protocol::workload::GroupNeed;
 
 use super::Node;
 use super::quotas::{ByPool, entitlements};
+use super::recovery::{may_keep_nodes, was_interrupted};
 
 /// Resources on nodes, which are given by their index in the fleet.
 pub type Footprint = Vec<(usize, Resources)>;
@@ -135,6 +136,15 @@ impl Job {
         self.size.gpu_milli > 0
     }
 
+    pub fn has_failed(&self) -> bool {
+        self.workload.attempts.iter().any(was_interrupted)
+    }
+
+    /// Returns true if it may be kept from earmarked nodes for long, because it would lose its work there.
+    pub fn saves_rarely(&self) -> bool {
+        self.workload.spec.checkpoint_interval.is_none_or(|interval| interval.0 > 1_000)
+    }
+
     /// Returns its demand, which includes a model only if it accepts no other.
     pub fn demand(&self) -> Amounts {
         let models = &self.gang[0].skus;
@@ -165,6 +175,8 @@ pub struct Snapshot<'a> {
     pub now_ms: u64,
     /// The jobs that are ready and could be placed on an empty fleet, in queue order.
     pub waiting: Vec<Job>,
+    /// The jobs that may keep the nodes of their failed attempts, whether they are ready or not.
+    pub recovering: Vec<Job>,
     /// The attempts that nobody has asked to stop, smallest first.
     pub running: Vec<Tenant<'a>>,
     /// The indices of those on each node.
@@ -191,6 +203,7 @@ impl<'a> Snapshot<'a> {
             state,
             now_ms,
             waiting: vec![],
+            recovering: vec![],
             running: vec![],
             running_on: vec![vec![]; fleet.nodes.len()],
             ending: vec![],
@@ -226,6 +239,9 @@ impl<'a> Snapshot<'a> {
         let is_ready = workload.awaits.is_empty() && workload.not_before.is_none_or(|at| at.0 <= self.now_ms);
         if workload.phase == Phase::Queued && is_ready {
             self.waiting.push(Job::new(self.fleet, self.state, workload));
+        }
+        if may_keep_nodes(workload, self.now_ms) {
+            self.recovering.push(Job::new(self.fleet, self.state, workload));
         }
         let Some(attempt) = workload.live_attempt() else { return };
         let tenant = |members| {

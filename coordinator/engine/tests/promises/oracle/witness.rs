@@ -9,8 +9,9 @@ use protocol::resources::Resources;
 use protocol::workload::{GroupNeed, Preemptible};
 
 use super::claims::Claim;
-use super::quotas::{ByPool, is_gpu, is_within_limits, spares_static_reservations, spec};
+use super::quotas::{ByPool, apart_from, is_gpu, is_within_limits, spares_static_reservations, spec};
 use super::snapshot::{Job, Site, Snapshot, Tenant};
+use super::victims::TURN_MS;
 
 /// The right by which a job would run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -147,21 +148,26 @@ impl<'q, 'a> Search<'q, 'a> {
 
     fn may_preempt(&self, index: usize) -> bool {
         let Question { snapshot, job, right, .. } = *self.question;
-        let Tenant { workload, holds, .. } = &snapshot.running[index];
+        let Tenant { workload, holds, attempt, .. } = &snapshot.running[index];
         let pool = &workload.pool;
         if right == Right::Borrowing || workload.spec.preemptible == Preemptible::No || self.victims.contains(&index) {
+            return false;
+        }
+        if attempt.decision.turn.is_some() && !self.is_reserved() {
             return false;
         }
         let settings = spec(snapshot.state, pool);
         if pool == job.pool() {
             return settings.preemption_within == WithinPool::ByPriority
                 && workload.spec.priority < job.workload.spec.priority
-                && !(right == Right::Entitlement && would_repeat(&job.workload, workload));
+                && !((right == Right::Entitlement || !job.uses_gpus()) && would_repeat(&job.workload, workload));
         }
         if right == Right::Priority {
             return false;
         }
-        let held = |resource| snapshot.held_later.of(pool, resource) - self.released.of(pool, resource);
+        let held_in = |pool, resource| snapshot.held_later.of(pool, resource) - self.released.of(pool, resource);
+        let held = |resource| held_in(pool, resource);
+        let branch = || apart_from(snapshot.state, pool, job.pool());
         if job.uses_gpus() && holds.of(&Resource::Gpu) == 0 {
             return held(&Resource::Cpu) > settings.quota(&Resource::Cpu).reservation;
         }
@@ -170,9 +176,41 @@ impl<'q, 'a> Search<'q, 'a> {
         if holds.0.keys().filter(|resource| matches!(resource, Resource::Model(_))).any(is_reserved) {
             return false;
         }
+        // An attempt gets its turn if its pool would lose more of a reservation than the job gains.
+        let loses_more = |(resource, amount)| {
+            branch().any(|pool| {
+                let reserved = spec(snapshot.state, pool).quota(resource).reservation;
+                reserved > 0
+                    && amount
+                        > snapshot.held_later.of(pool, resource).saturating_sub(reserved)
+                            + self.demand.of(&Resource::Gpu)
+            })
+        };
+        let is_young = snapshot.now_ms < attempt.bound_at.0 + TURN_MS || workload.attempts.len() > 1;
+        if is_young && !self.is_reserved() && holds.iter().filter(|(resource, _)| is_gpu(resource)).any(loses_more) {
+            return false;
+        }
         snapshot.divided.iter().any(|resource| {
             let is_lacking = is_gpu(resource) == job.uses_gpus() && self.demand.of(resource) > 0;
-            is_lacking && holds.of(resource) > 0 && held(resource) > snapshot.entitled.of(pool, resource)
+            is_lacking
+                && holds.of(resource) > 0
+                && branch().all(|pool| held_in(pool, resource) > snapshot.entitled.of(pool, resource))
+        })
+    }
+
+    /// Returns true if the job's GPUs are within its pool's reservation, whatever is bound before it.
+    fn is_reserved(&self) -> bool {
+        let Question { snapshot, job, ahead, rivals, .. } = *self.question;
+        let claimed = |resource| -> u64 {
+            rivals
+                .iter()
+                .filter(|claim| claim.job.pool() == job.pool())
+                .map(|claim| claim.job.needs_at_most().of(resource))
+                .sum()
+        };
+        self.demand.iter().filter(|(resource, _)| is_gpu(resource)).any(|(resource, more)| {
+            let wanted = snapshot.held.of(job.pool(), resource) + ahead.of(resource) + claimed(resource) + more;
+            wanted <= spec(snapshot.state, job.pool()).quota(resource).reservation
         })
     }
 

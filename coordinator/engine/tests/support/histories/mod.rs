@@ -381,12 +381,12 @@ impl History {
     }
 
     /// Checks that a workload returns to where it failed only if no other place could hold it, even
-    /// when empty.
+    /// when empty, or if it still keeps those nodes.
     fn check_return_to_failure(&self, binding: &Binding, now: UnixMs) -> Result<(), String> {
-        if binding.decision.despite.is_none() {
+        let w = &self.state.workloads[&binding.key];
+        if binding.decision.despite.is_none() || w.keeps_nodes_until(now).is_some() {
             return Ok(());
         }
-        let w = &self.state.workloads[&binding.key];
         let need = &w.spec.gang().pop().unwrap();
         for (name, frame) in &self.fleet.capacity.clusters {
             let lost = self.state.clusters.get(name).is_none_or(|c| c.lost_since.is_some() || c.cordon.is_some());

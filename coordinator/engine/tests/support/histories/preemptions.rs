@@ -2,7 +2,7 @@
 
 use engine::Phase;
 use engine::commands::{Preemption, Shrink, Victim};
-use engine::state::{TimelineEvent, Workload};
+use engine::state::{Attempt, TimelineEvent, Workload};
 use protocol::control::GroupPlacement;
 use protocol::ids::*;
 use protocol::pool::Lending;
@@ -48,7 +48,10 @@ impl History {
                 continue;
             }
             for w in self.state.workloads() {
-                if let Some(attempt) = w.live_attempt().filter(|attempt| attempt.cluster == *cluster) {
+                let stays = |attempt: &&Attempt| {
+                    w.ends_within_grace_period(attempt, self.state.now.max(UnixMs(self.now))).is_none()
+                };
+                if let Some(attempt) = w.live_attempt().filter(|attempt| attempt.cluster == *cluster).filter(stays) {
                     let held: Vec<_> = attempt.held().cloned().collect();
                     used += on_node(&held, &node.name)
                         .saturating_sub(&on_node(&freed(&p.victims, &p.shrinks, w), &node.name));

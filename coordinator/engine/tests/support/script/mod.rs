@@ -64,8 +64,7 @@ use std::fmt::Write;
 
 use engine::capacity::NodeCapacity;
 use engine::commands::{
-    Applied, Binding, Command, Cordoning, DrainEnd, Expect, Fence, GrantCredit, Growth, IdleEnd, Outcome, Preemption,
-    Shrink,
+    Applied, Binding, Command, Cordoning, DrainEnd, Expect, Fence, Growth, IdleEnd, Outcome, Preemption, Shrink,
 };
 use engine::token_keys::PublicKey;
 use engine::{Effect, Level, State, plan};
@@ -94,7 +93,6 @@ pub struct World {
     expirations: Vec<(WorkloadKey, Uid)>,
     idle: Vec<IdleEnd>,
     growths: Vec<Growth>,
-    credit_grants: Vec<GrantCredit>,
     drains: Vec<DrainEnd>,
     pub(super) memory: plan::PlannerMemory,
 }
@@ -123,9 +121,8 @@ impl World {
         let output = standing.iter().map(|(name, s)| {
             let gpus = |amounts: &Amounts| Gpus(amounts.of(&Resource::Gpu)).to_string();
             let idle = if s.idle.is_empty() { String::new() } else { format!(", {} of them idle", gpus(&s.idle)) };
-            let credit = s.granted.as_ref().map(|grant| format!(" (raised until {})", grant.until)).unwrap_or_default();
             format!(
-                "{name}: entitled to {} gpu{credit}, holds {}{idle}, requests {} more ({} queued, {} live)\n",
+                "{name}: entitled to {} gpu, holds {}{idle}, requests {} more ({} queued, {} live)\n",
                 gpus(&s.entitled),
                 gpus(&s.held),
                 gpus(&s.pending),
@@ -416,18 +413,8 @@ impl World {
         for (key, _) in &plan.expirations {
             writeln!(output, "the record of {} expires", key.name).unwrap();
         }
-        for GrantCredit { pool, grant, .. } in &plan.credit_grants {
-            match grant {
-                Some(grant) => {
-                    writeln!(output, "the entitlement of {pool} is raised to {} until {}", grant.to, grant.until)
-                        .unwrap()
-                }
-                None => writeln!(output, "the credit grant of {pool} ends").unwrap(),
-            }
-        }
         self.drains = std::mem::take(&mut plan.drains);
         self.preemptions = std::mem::take(&mut plan.preemptions);
-        self.credit_grants = std::mem::take(&mut plan.credit_grants);
         self.expirations = std::mem::take(&mut plan.expirations);
         self.idle = std::mem::take(&mut plan.idle);
         self.growths = std::mem::take(&mut plan.growths);
@@ -444,16 +431,8 @@ impl World {
             std::mem::take(&mut self.expirations).into_iter().map(|(key, uid)| Command::Expire { key, uid });
         let idle = std::mem::take(&mut self.idle).into_iter().map(|end| Command::EndIdle(Box::new(end)));
         let grows = std::mem::take(&mut self.growths).into_iter().map(|g| Command::Grow(Box::new(g)));
-        let credit_grants =
-            std::mem::take(&mut self.credit_grants).into_iter().map(|r| Command::GrantCredit(Box::new(r)));
-        let commands: Vec<Command> = binds
-            .chain(drains)
-            .chain(preemptions)
-            .chain(idle)
-            .chain(expirations)
-            .chain(grows)
-            .chain(credit_grants)
-            .collect();
+        let commands: Vec<Command> =
+            binds.chain(drains).chain(preemptions).chain(idle).chain(expirations).chain(grows).collect();
         commands.iter().map(|c| self.apply(c)).collect()
     }
 

@@ -162,6 +162,8 @@ pub fn pool_of(words: &[&str]) -> PoolSpec {
         min_run_time: option(words, "minrun").map(|ms| Span(number(ms))),
         priority_classes: Default::default(),
         budgets: vec![],
+        reclaim_after: option(words, "reclaim-after").map(|ms| Span(number(ms))),
+        balance_half_life: option(words, "half-life").map(|ms| Span(number(ms))),
         access: Access {
             submit: option(words, "allow").into_iter().flat_map(|all| all.split(',')).map(String::from).collect(),
             ..Access::default()

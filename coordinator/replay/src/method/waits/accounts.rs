@@ -62,7 +62,7 @@ pub(super) struct Accounts<'a> {
     curve: Vec<Sample>,
     done: Vec<JobResult>,
     pub(super) preemptions: u64,
-    pub(super) lost_gpu_ms: u128,
+    lost_gpu_ms: BTreeMap<&'static str, u128>,
 }
 
 impl<'a> Accounts<'a> {
@@ -83,7 +83,7 @@ impl<'a> Accounts<'a> {
             curve: vec![],
             done: vec![],
             preemptions: 0,
-            lost_gpu_ms: 0,
+            lost_gpu_ms: BTreeMap::new(),
         }
     }
 
@@ -191,27 +191,35 @@ impl<'a> Accounts<'a> {
     }
 
     /// Preempts a job, which is queued again and loses this much run time.
-    pub(super) fn preempt(&mut self, job: usize, pod: &Pod, lost_ms: u64) -> Result<(), WaitsError> {
+    pub(super) fn preempt(
+        &mut self,
+        job: usize,
+        pod: &Pod,
+        lost_ms: u64,
+        reason: &'static str,
+    ) -> Result<(), WaitsError> {
         self.stop(job, pod)?;
         self.preemptions += 1;
-        self.lost_gpu_ms += u128::from(lost_ms) * u128::from(self.trace.jobs[job].gpus);
+        *self.lost_gpu_ms.entry(reason).or_default() += u128::from(lost_ms) * u128::from(self.trace.jobs[job].gpus);
         self.pool(job).1 += u64::from(self.trace.jobs[job].gpus);
         self.waiting += 1;
         Ok(())
     }
 
     pub(super) fn close(self) -> Result<WaitsResult, WaitsError> {
-        if self.done.len() != self.trace.jobs.len() {
+        if self.done.len() != self.trace.jobs.len() && self.trace.has_checkpoints {
             return Err(self.violation(format!("{} of {} jobs ended", self.done.len(), self.trace.jobs.len())));
         }
         let all = u128::from(self.trace.gpus()) * u128::from(self.last_arrival.max(1));
+        let hours = |ms: u128| ms as f64 / HOUR_MS as f64;
         Ok(WaitsResult {
             done: self.done,
             pools: self.time,
             curve: self.curve,
             used_percent: 100.0 * self.used_gpu_ms as f64 / all as f64,
             preemptions: self.preemptions,
-            lost_gpu_hours: self.lost_gpu_ms as f64 / HOUR_MS as f64,
+            lost_gpu_hours: hours(self.lost_gpu_ms.values().sum()),
+            lost_by_reason: self.lost_gpu_ms.into_iter().map(|(reason, ms)| (reason, hours(ms))).collect(),
         })
     }
 }

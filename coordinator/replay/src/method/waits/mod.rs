@@ -28,8 +28,8 @@ pub use summary::{Summary, by_gpus, by_pool};
 
 /// The default part of the fleet that pools reserve, in percent. The jobs of the Philly trace use
 /// this much on average, so each pool reserves what it uses. If pools reserved all GPUs, one whose
-/// gangs are a little larger than its reservation could never get its entitlement: entitlement
-/// credit comes from the unreserved part.
+/// gangs are a little larger than its reservation could never get its entitlement: turns
+/// take only the unreserved part.
 pub const RESERVED_PERCENT: u64 = 90;
 /// The run time between two checkpoints, in ms.
 pub const CHECKPOINT_MS: u64 = 1_800_000;
@@ -43,6 +43,8 @@ pub struct Trace {
     pub jobs: Vec<Job>,
     /// The pools, by name.
     pub pools: BTreeMap<String, Pool>,
+    /// False if a preempted job starts from the beginning.
+    pub has_checkpoints: bool,
 }
 
 /// A pool's quota in GPUs.
@@ -68,7 +70,7 @@ pub struct JobResult {
 /// The result of a run.
 #[derive(Debug, Clone)]
 pub struct WaitsResult {
-    /// The results of all jobs.
+    /// The results of all jobs that have ended. Only a run without checkpoints can leave any out.
     pub done: Vec<JobResult>,
     /// The GPU time of each pool.
     pub pools: BTreeMap<String, PoolTime>,
@@ -80,6 +82,8 @@ pub struct WaitsResult {
     pub preemptions: u64,
     /// The GPU time that was lost by preemption, in GPU-hours.
     pub lost_gpu_hours: f64,
+    /// The same by the reason for the preemption.
+    pub lost_by_reason: BTreeMap<&'static str, f64>,
 }
 
 /// The reason why a run failed.
@@ -134,7 +138,13 @@ impl Trace {
             return Err(WaitsError::TooLarge { job: job.name.clone(), gpus: job.gpus });
         }
         let pools = pools(&jobs, devices().map(u64::from).sum());
-        Ok(Self { nodes, jobs, pools })
+        Ok(Self { nodes, jobs, pools, has_checkpoints: true })
+    }
+
+    /// Returns the same trace with jobs that never save their work.
+    #[must_use]
+    pub fn without_checkpoints(self) -> Self {
+        Self { has_checkpoints: false, ..self }
     }
 
     /// Reduces the reservations to this part of the fleet in total, in percent. The rest is divided

@@ -1,15 +1,16 @@
 //! Tidewater's planner in virtual time. The engine's state gets the commands that a coordinator
-//! would commit and the reports that agents would send, and a plan is made after every event. No
+//! would commit and the reports that agents would send, and a plan is made after every event and
+//! whenever the planner asks for one. No
 //! decisions are made here.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
-use engine::State;
 use engine::capacity::Capacity;
 use engine::commands::{Command, Expect, Outcome as Applied};
 use engine::plan::{PlanCache, PlanLimits, PlannerMemory, RECLAIM_AFTER_MS, plan_again};
-use engine::state::Attempt;
+use engine::state::{Attempt, PreemptionReason, TimelineEvent};
+use engine::{Level, State};
 use protocol::control::{AttemptReport, AttemptState, GroupPlacement};
 use protocol::ids::{
     AttemptNumber, ClusterName, LogIndex, Namespace, PoolName, Term, Uid, UnixMs, WorkloadKey, WorkloadName,
@@ -26,8 +27,7 @@ use crate::policy::Name;
 
 /// The time in which a preempted attempt ends, in ms.
 pub const GRACE_MS: u64 = 10_000;
-/// The limit on preemptions, for each job of the trace. It detects a planner that preempts
-/// endlessly.
+/// A run ends after this many preemptions for each job of the trace, because its planner would go on for ever.
 const MOST_PREEMPTIONS: u64 = 20;
 /// The limits of a plan. Nobody needs explanations here.
 const LIMITS: PlanLimits = PlanLimits { bindings: 256, explained: 0 };
@@ -39,8 +39,6 @@ enum FutureEvent {
     Completed(usize, AttemptNumber),
     /// A preempted attempt has ended.
     Preempted(usize, AttemptNumber),
-    /// The planner may act because time has passed.
-    PlanAgain,
 }
 
 /// The progress of a job.
@@ -80,24 +78,19 @@ pub(super) fn run(trace: &Trace, terms: Terms, mut tick: impl FnMut(u64)) -> Res
         let Some(now) = [arrival, next, asked].into_iter().flatten().min() else { break };
         run.now = now;
         run.accounts.advance_to(now);
-        let mut changed = false;
         while let Some(Reverse((_, event))) = run.events.peek().copied().filter(|Reverse((at, _))| *at <= now) {
             run.events.pop();
-            changed |= event != FutureEvent::PlanAgain;
             run.handle(event)?;
         }
         while let Some(job) = arrivals.next_if(|job| trace.jobs[*job].arrival_ms <= now) {
-            changed = true;
             run.accounts.arrive(job);
             run.submit(job)?;
         }
         run.plan()?;
-        // A coordinator plans every second. One more plan stands in for those: consolidation and credit ask for none.
-        if changed && run.state.queue_length() > 0 {
-            let again = now + RECLAIM_AFTER_MS + 1;
-            run.events.push(Reverse((again, FutureEvent::PlanAgain)));
-        }
         tick(run.accounts.ended());
+        if run.accounts.preemptions > MOST_PREEMPTIONS * trace.jobs.len() as u64 {
+            break;
+        }
     }
     run.accounts.close()
 }
@@ -110,6 +103,7 @@ impl Run<'_> {
     }
 
     fn open(&mut self) -> Result<(), WaitsError> {
+        self.apply(Command::RaiseLevel { to: Level::LATEST })?;
         self.apply(Command::BeginTerm { term: Term(1) })?;
         for (number, pool) in self.accounts.trace.pools.values().enumerate() {
             let gpus = Quota { reservation: pool.reservation * 1000, share: pool.share, ..Quota::default() };
@@ -139,7 +133,7 @@ impl Run<'_> {
         let spec = WorkloadSpec {
             batch: Some(batch),
             pool: Some(pool_name(pool).into()),
-            checkpoint_interval: Some(Span(CHECKPOINT_MS)),
+            checkpoint_interval: trace.has_checkpoints.then_some(Span(CHECKPOINT_MS)),
             grace_period: Some(Span(GRACE_MS)),
             expected_duration: self.terms.declared.then(|| Span(trace.jobs[job].duration_ms.max(1))),
             ..WorkloadSpec::default()
@@ -182,9 +176,16 @@ impl Run<'_> {
         workload.live_attempt().filter(|a| a.number == number)
     }
 
+    /// Returns why a job was last preempted.
+    fn last_reason(&self, job: usize) -> Option<&PreemptionReason> {
+        self.state.workload_by_uid(uid(job))?.timeline.iter().rev().find_map(|entry| match &entry.what {
+            TimelineEvent::Preempted { reason, .. } => Some(&**reason),
+            _ => None,
+        })
+    }
+
     fn handle(&mut self, event: FutureEvent) -> Result<(), WaitsError> {
         match event {
-            FutureEvent::PlanAgain => {}
             // An attempt that is being preempted no longer ends by itself. Its run time was already
             // recorded.
             FutureEvent::Completed(job, number) => {
@@ -197,20 +198,15 @@ impl Run<'_> {
             }
             FutureEvent::Preempted(job, number) => {
                 if self.live(job, number).is_some() {
+                    let reason = self.last_reason(job).map_or("unknown", name_of);
                     self.report(job, number, AttemptState::Stopped)?;
                     let Progress { saved, since } = self.progress[job];
                     // The attempt runs until it is told to end. Its work in the grace period
                     // doesn't count.
                     let ran = saved + (self.now - since).saturating_sub(GRACE_MS);
-                    let saved_now = ran / CHECKPOINT_MS * CHECKPOINT_MS;
-                    let saved_now = saved_now.max(saved);
+                    let saved_now = if self.accounts.trace.has_checkpoints { ran - ran % CHECKPOINT_MS } else { 0 };
                     self.progress[job].saved = saved_now;
-                    self.accounts.preempt(job, &self.pods(job).1, ran - saved_now)?;
-                    if self.accounts.preemptions > MOST_PREEMPTIONS * self.accounts.trace.jobs.len() as u64 {
-                        return Err(self
-                            .accounts
-                            .violation(format!("it preempts endlessly, by {} s", self.now / 1000)));
-                    }
+                    self.accounts.preempt(job, &self.pods(job).1, ran - saved_now, reason)?;
                 }
             }
         }
@@ -242,10 +238,6 @@ impl Run<'_> {
                 self.progress[job].since = self.now;
                 let left = self.accounts.trace.jobs[job].duration_ms - self.progress[job].saved;
                 self.events.push(Reverse((self.now + left, FutureEvent::Completed(job, number))));
-            }
-            for raising in plan.credit_grants {
-                self.apply(Command::GrantCredit(Box::new(raising)))?;
-                changed = true;
             }
             for preemption in plan.preemptions {
                 let victims: Vec<(Uid, AttemptNumber)> =
@@ -292,6 +284,19 @@ impl Run<'_> {
 
     fn release(&mut self, cluster: &ClusterName, placement: &[GroupPlacement]) {
         self.update_capacity(cluster, placement, |free, more| *free += more);
+    }
+}
+
+fn name_of(reason: &PreemptionReason) -> &'static str {
+    match reason {
+        PreemptionReason::OverEntitlement { .. }
+        | PreemptionReason::StrandsGpus
+        | PreemptionReason::BeyondReservation => "reclaim",
+        PreemptionReason::Turn => "turn",
+        PreemptionReason::Backfilled => "backfill",
+        PreemptionReason::Consolidated => "move",
+        PreemptionReason::AttainedService { .. } => "service",
+        PreemptionReason::Priority { .. } | PreemptionReason::ExtraMembers => "priority",
     }
 }
 

@@ -12,6 +12,8 @@ const BOUND_MS: u64 = 600_000;
 pub struct Summary {
     /// The mean wait in s.
     pub mean_wait_s: f64,
+    /// The mean wait in s, in which each job counts once for each of its GPUs.
+    pub weighted_wait_s: f64,
     /// The median wait in s.
     pub median_wait_s: f64,
     /// The 99th percentile of the waits in s.
@@ -26,6 +28,10 @@ pub struct Summary {
     pub preemptions: u64,
     /// The GPU time that was lost by preemption, in GPU-hours.
     pub lost_gpu_hours: f64,
+    /// The same by the reason for the preemption.
+    pub lost_by_reason: BTreeMap<&'static str, f64>,
+    /// The number of jobs that never ended.
+    pub unfinished_jobs: usize,
     /// The pool with the smallest GPU time relative to its entitlement, and that ratio.
     pub least_pool: Option<(String, f64)>,
     /// The smallest ratio if only time within the entitlement at each moment counts.
@@ -52,8 +58,11 @@ impl Summary {
         };
         let part = |t: &super::PoolTime, had: f64| if t.entitled > 0.0 { had / t.entitled } else { 1.0 };
         let least = outcome.pools.iter().map(|(name, t)| (name.clone(), part(t, t.held)));
+        let gpus = |d: &super::JobResult| f64::from(trace.jobs[d.job].gpus);
+        let mean_gpus = mean(outcome.done.iter().map(gpus)).max(1.0);
         Self {
             mean_wait_s: mean(waits.iter().map(|w| seconds(*w))),
+            weighted_wait_s: mean(outcome.done.iter().map(|d| seconds(d.wait_ms) * gpus(d))) / mean_gpus,
             median_wait_s: at(0.5).map_or(0.0, |w| seconds(*w)),
             p99_wait_s: at(0.99).map_or(0.0, |w| seconds(*w)),
             mean_slowdown: mean(outcome.done.iter().map(slowdown)),
@@ -61,6 +70,8 @@ impl Summary {
             used_percent: outcome.used_percent,
             preemptions: outcome.preemptions,
             lost_gpu_hours: outcome.lost_gpu_hours,
+            lost_by_reason: outcome.lost_by_reason.clone(),
+            unfinished_jobs: trace.jobs.len() - outcome.done.len(),
             least_pool: least.min_by(|a, b| a.1.total_cmp(&b.1)),
             least_kept: outcome.pools.values().map(|t| part(t, t.kept)).min_by(f64::total_cmp),
         }

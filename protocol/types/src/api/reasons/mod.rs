@@ -19,7 +19,7 @@ use crate::ids::{
 };
 use crate::lifecycle::Phase;
 use crate::pool::Resource;
-use crate::resources::{DataSize, Gpus, Money, Resources};
+use crate::resources::{DataSize, Gpus, Money, Resources, Span};
 use crate::sku::Sku;
 use crate::workload::{Feature, Framework, Spread};
 
@@ -54,6 +54,10 @@ pub struct Decision {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[n(6, default, level = 2)]
     pub omitted: Option<OmittedClusters>,
+    /// The length of its turn, if it got one because its pool was behind.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[n(7, default, level = 8)]
+    pub turn: Option<Span>,
 }
 
 /// The numbers of clusters that were evaluated for a decision, and that it does not name.
@@ -405,6 +409,35 @@ pub struct Waiting {
     /// The rule that keeps it from free or borrowed capacity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rule: Option<WaitRule>,
+    /// Further rules that apply. Clients before 0.4.0 reject a `rule` that they don't know, but ignore this field.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub details: Vec<WaitDetail>,
+}
+
+/// A further rule that decides when a workload starts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", rename_all_fields = "camelCase", tag = "kind")]
+pub enum WaitDetail {
+    /// It exceeds its pool's entitlement, and gets a turn if nothing changes.
+    Turn {
+        /// When workloads are preempted for it.
+        at: UnixMs,
+    },
+    /// It would fit on earmarked nodes, but be stopped there before it could finish or save.
+    CannotSave,
+    /// The healthy nodes of its failed attempt are earmarked for it.
+    KeepsNodes {
+        /// When the earmark ends.
+        until: UnixMs,
+    },
+    /// Non-preemptible workloads have GPUs on nodes that it needs.
+    NonPreemptible {
+        /// The first of these workloads.
+        workloads: Vec<String>,
+    },
+    /// A rule of a later release.
+    #[serde(other)]
+    Unknown,
 }
 
 /// A rule that keeps a workload from capacity that is free, or that other pools have borrowed.

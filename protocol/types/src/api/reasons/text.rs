@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::{
     Avoided, Basis, Borrower, Candidate, Copies, Grouped, Obstacle, QuotaBound, ScoreTerm, Shortfall, UnmetDependency,
-    WaitCause, WaitRule, Waiting,
+    WaitCause, WaitDetail, WaitRule, Waiting,
 };
 use crate::capacity::Sharing;
 use crate::control::AttemptState;
@@ -377,14 +377,27 @@ impl fmt::Display for Waiting {
                 write!(f, "; the free {resource} is kept for the STATIC reservation of pool {pool}")
             }
             Some(WaitRule::MinRunTime { until }) => {
-                write!(f, "; the workloads in its way have a minimum run time, until {}", until.date())
+                write!(f, "; the workloads in its way have a minimum run time or a turn, until {}", until.date())
             }
             Some(WaitRule::Handover { until }) => {
                 write!(f, "; that capacity is being handed over, which takes until {} at most", until.date())
             }
             Some(WaitRule::NoVictims) => f.write_str("; no permitted preemption would make room for it"),
             Some(WaitRule::ReclaimDelay { .. }) | None => Ok(()),
-        }
+        }?;
+        self.details.iter().try_for_each(|detail| match detail {
+            WaitDetail::Turn { at } => write!(f, "; its pool is behind, so it gets a turn at {}", at.date()),
+            WaitDetail::CannotSave => {
+                f.write_str("; on the earmarked nodes it would be stopped before it could finish or save")
+            }
+            WaitDetail::KeepsNodes { until } => {
+                write!(f, "; it keeps the healthy nodes of its failed attempt until {}", until.date())
+            }
+            WaitDetail::NonPreemptible { workloads } => {
+                write!(f, "; non-preemptible workloads are in its way: {}", workloads.join(", "))
+            }
+            WaitDetail::Unknown => Ok(()),
+        })
     }
 }
 

@@ -1,13 +1,14 @@
 //! Possible victims in a cluster, and the cost of their loss.
 //!
-//! The cheapest are those whose GPUs are measured to be idle; then those with a low priority, the most attained
-//! service (if their pool serves the least served first), little unsaved work and time to save it, and a late
-//! submission.
+//! The cheapest are those without a turn; then those whose GPUs are measured to be idle; then those of the pool that is
+//! furthest ahead; then those with little unsaved work and time to save it, and a late submission. Priorities and
+//! attained service only decide which of a pool's own workloads takes each of the pool's places in that order.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use itertools::Itertools;
 use protocol::control::{GroupPlacement, NodeShare};
 use protocol::ids::{PoolName, Uid, UnixMs};
 use protocol::placement::add;
@@ -23,12 +24,15 @@ use crate::lifecycle::{LifecycleEvent, Phase};
 use crate::placement::clusters::TargetCluster;
 use crate::placement::plan_cache::NodeRows;
 use crate::queue::PlanContext;
+use crate::queue::balances::behind_ms;
 use crate::queue::claims::slow_from;
 use crate::queue::survey::{is_share, on_rows};
-use crate::quota::ledger::{Ledger, NOTHING};
-use crate::quota::reclaim::Rights;
+use crate::quota::ledger::Ledger;
+use crate::quota::reclaim::{Released, Rights};
 use crate::state::attained_service::{size, step};
+use crate::state::balances::Balances;
 use crate::state::planner_memory::Claim;
+use crate::state::turns::TURN_MS;
 use crate::state::usage::total;
 use crate::state::{Attempt, State, Workload};
 
@@ -45,14 +49,15 @@ pub(in crate::queue) enum Kind {
 /// The cost of a preemption. The least is preempted first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Cost {
+    pub(super) has_turn: bool,
     is_busy: bool,
-    priority: i32,
-    /// The workload's attained service, in pools that serve the least served first: those that had most go first.
-    attained: Reverse<u64>,
+    /// How far its pool is ahead, in coarse steps: a small lead does not justify the loss of more work.
+    pub(super) ahead: Reverse<u32>,
+    /// The work and the submission of the workload that would have its place without priorities.
+    place: (u64, Reverse<u64>),
     /// Work that may not be saved, and the time that saving takes: thousandths of a GPU times ms, or of a core for
     /// workloads without GPUs.
     pub(super) work: u64,
-    order: Reverse<u64>,
 }
 
 /// Equal members on one node.
@@ -75,12 +80,22 @@ pub(in crate::queue) struct Candidate<'a> {
     pub(super) shares: SmallVec<[Share; 1]>,
     pub(super) total: Resources,
     pub(super) cost: Cost,
-    /// The end of its minimum run time, if that is still to come.
-    pub(super) protected_until: Option<UnixMs>,
+    /// The step of its attained service, in pools that serve the least served first.
+    attained: u64,
+    /// The ends of its minimum run time and of its turn, if they are still to come.
+    pub(super) min_run_until: Option<UnixMs>,
+    pub(super) turn_until: Option<UnixMs>,
     /// Whether it is a claim that takes so long that an owed gang of another pool may take it over.
     pub(in crate::queue) is_slow_claim: bool,
     /// Whether it is a victim of another gang of this plan.
     pub(super) is_taken: bool,
+}
+
+impl Candidate<'_> {
+    /// Returns until when it is protected from most gangs.
+    pub(super) fn protected_until(&self) -> Option<UnixMs> {
+        self.min_run_until.max(self.turn_until.filter(|_| self.cost.has_turn))
+    }
 }
 
 /// A summary of one pool's candidates.
@@ -109,6 +124,8 @@ pub(in crate::queue) struct PoolCandidates<'a> {
     pub(in crate::queue) lowest_attempt: i32,
     /// The highest step of attained service, if the pool goes by that.
     pub(in crate::queue) longest: u64,
+    /// When the next of its attempts may give way for its attained service, if the pool goes by that.
+    pub(in crate::queue) next_step_at: Option<UnixMs>,
 }
 
 /// The candidates in one cluster.
@@ -145,7 +162,7 @@ impl<'a> Candidates<'a> {
         }
         let mut add = |kind, members, since: Option<UnixMs>| {
             let mut candidate = self.candidate(state, rows, workload, kind, members);
-            let pool = &self.pools[candidate.pool];
+            let pool = &mut self.pools[candidate.pool];
             let ran = since.map_or(0, |since| now.0.saturating_sub(since.0));
             let is_idle = ran >= IDLE_AFTER_MS && is_idle(target, &candidate, attempt);
             let unsaved = workload.spec.checkpoint_interval.map_or(ran, |interval| interval.0.min(ran));
@@ -154,10 +171,15 @@ impl<'a> Candidates<'a> {
             candidate.cost.is_busy = !is_idle;
             candidate.cost.work = size(&candidate.members).saturating_mul(lost_ms);
             if pool.is_least_served {
-                candidate.cost.attained = Reverse(step(workload.length(now)));
+                candidate.attained = step(workload.length(now));
+                pool.next_step_at = pool.next_step_at.into_iter().chain(workload.next_step_at(attempt, now)).min();
             }
             if pool.has_min_run_time && kind == Kind::Attempt {
-                candidate.protected_until = state.protected_until(workload, attempt).filter(|until| *until > now);
+                candidate.min_run_until = state.protected_until(workload, attempt).filter(|until| *until > now);
+            }
+            if kind == Kind::Attempt && !state.pools.is_unconfigured() {
+                candidate.turn_until = workload.turn_end(attempt, now);
+                candidate.cost.has_turn = attempt.decision.turn.is_some() && candidate.turn_until.is_some();
             }
             self.all.push(candidate);
         };
@@ -214,6 +236,7 @@ impl<'a> Candidates<'a> {
                 lowest_claim: i32::MAX,
                 lowest_attempt: i32::MAX,
                 longest: 0,
+                next_step_at: None,
             });
             self.pools.len() - 1
         });
@@ -228,17 +251,22 @@ impl<'a> Candidates<'a> {
             shares: shares.collect(),
             total: total(&*members),
             members,
-            cost: Cost { priority: workload.spec.priority, order: Reverse(workload.order), ..Cost::default() },
-            protected_until: None,
+            cost: Cost::default(),
+            attained: 0,
+            min_run_until: None,
+            turn_until: None,
             is_slow_claim: false,
             is_taken: false,
         }
     }
 
     /// Sorts and indexes the candidates once all are added.
-    pub(in crate::queue) fn index(&mut self, nodes: usize, ledger: &Ledger<'_>) {
+    pub(in crate::queue) fn index(&mut self, nodes: usize, ledger: &Ledger<'_>, balances: &Balances) {
         self.pools.iter_mut().for_each(|pool| pool.borrows = ledger.borrows(pool.name));
-        self.all.sort_by_cached_key(|candidate| (candidate.protected_until, candidate.kind, candidate.cost));
+        let leads = Vec::from_iter(self.pools.iter().map(|pool| lead(balances, ledger, pool.name)));
+        self.all.iter_mut().for_each(|candidate| candidate.cost.ahead = Reverse(leads[candidate.pool]));
+        self.assign_places();
+        self.all.sort_by_cached_key(|candidate| (candidate.protected_until(), candidate.kind, candidate.cost));
         self.by_node = vec![SmallVec::new(); nodes];
         for (index, candidate) in self.all.iter_mut().enumerate() {
             candidate.index = index;
@@ -254,18 +282,51 @@ impl<'a> Candidates<'a> {
             pool.has_cpu_only |= candidate.total.gpu_milli == 0;
             pool.gpus += candidate.total.gpu_milli;
             pool.largest = pool.largest.max(candidate.total.gpu_milli);
-            pool.longest = pool.longest.max(candidate.cost.attained.0);
+            pool.longest = pool.longest.max(candidate.attained);
             if candidate.is_slow_claim {
                 self.slow_claims.push(index);
                 pool.will_borrow = ledger.will_borrow(pool.name);
                 pool.slowly_claimed_gpus += candidate.total.gpu_milli;
             }
             match candidate.kind {
-                Kind::Claim => pool.lowest_claim = pool.lowest_claim.min(candidate.cost.priority),
+                Kind::Claim => pool.lowest_claim = pool.lowest_claim.min(candidate.workload.spec.priority),
                 Kind::Member => pool.has_members = true,
-                Kind::Attempt => pool.lowest_attempt = pool.lowest_attempt.min(candidate.cost.priority),
+                Kind::Attempt => pool.lowest_attempt = pool.lowest_attempt.min(candidate.workload.spec.priority),
             }
         }
+    }
+
+    /// Gives the cheapest of a pool's places to its lowest priority. So priorities change nothing between pools.
+    fn assign_places(&mut self) {
+        let rank = |candidate: &Candidate<'_>| (candidate.workload.spec.priority, Reverse(candidate.attained));
+        let mut first_ranks = vec![None; self.pools.len()];
+        let mut ranked = BTreeSet::new();
+        for candidate in &mut self.all {
+            candidate.cost.place = (candidate.cost.work, Reverse(candidate.workload.order));
+            if *first_ranks[candidate.pool].get_or_insert(rank(candidate)) != rank(candidate) {
+                ranked.insert(candidate.pool);
+            }
+        }
+        let mut groups: BTreeMap<_, Vec<&mut Candidate<'a>>> = BTreeMap::new();
+        for candidate in self.all.iter_mut().filter(|candidate| ranked.contains(&candidate.pool)) {
+            groups.entry((candidate.pool, candidate.kind, candidate.cost.is_busy)).or_default().push(candidate);
+        }
+        for mut group in groups.into_values() {
+            let places = group.iter().map(|candidate| candidate.cost.place).sorted();
+            group.sort_by_key(|candidate| (rank(candidate), candidate.cost.place));
+            group.into_iter().zip(places).for_each(|(candidate, place)| candidate.cost.place = place);
+        }
+    }
+
+    /// Returns when the first attempt ceases to be protected.
+    pub(in crate::queue) fn next_end_of_protection(&self) -> Option<UnixMs> {
+        self.all.iter().find_map(Candidate::protected_until)
+    }
+
+    /// Keeps a gang's claim from the other gangs of this plan.
+    pub(in crate::queue) fn skip_claim(&mut self, gang: Uid) {
+        let claims = self.all.iter_mut().take_while(|candidate| candidate.kind == Kind::Claim);
+        claims.filter(|claim| claim.workload.uid == gang).for_each(|claim| claim.is_taken = true);
     }
 
     /// Returns the candidates on a node, once for each of their groups there.
@@ -292,7 +353,7 @@ impl<'a> Candidates<'a> {
             !claim.is_taken && (self.pools[claim.pool].will_borrow || rights.may_strand(&claim.total))
         };
         self.slow_claims.iter().map(|index| &self.all[*index]).filter(may_yield).filter_map(|claim| {
-            let reason = rights.reason_for_claim(claim.workload, &claim.members, &NOTHING)?;
+            let reason = rights.reason_for_claim(claim.workload, &claim.members, Released::nothing())?;
             Some((claim.index, rights.frees_gpus(&reason)))
         })
     }
@@ -304,6 +365,12 @@ impl<'a> Candidates<'a> {
     /// Keeps a victim from the other gangs of this plan.
     pub(in crate::queue) fn skip(&mut self, pick: &Pick<'_>) {
         self.all[pick.candidate].is_taken = true;
+    }
+
+    /// Does the same during its minimum run time. Its turn does not protect it from all gangs.
+    pub(in crate::queue) fn skip_if_young(&mut self, pick: &Pick<'_>) {
+        let candidate = &mut self.all[pick.candidate];
+        candidate.is_taken |= candidate.min_run_until.is_some();
     }
 
     /// Undoes [`Self::skip`].
@@ -318,6 +385,12 @@ impl<'a> Candidates<'a> {
             add(self.removed.entry(pick.workload.uid).or_default(), &pick.members);
         }
     }
+}
+
+/// Returns how far a pool is ahead: 0 below one turn of its whole entitlement, and one more for each fourfold of that.
+fn lead(balances: &Balances, ledger: &Ledger<'_>, pool: &PoolName) -> u32 {
+    let behind = ledger.divided.iter().map(|resource| behind_ms(balances, ledger, pool, resource)).min().unwrap_or(0);
+    (-behind / i128::from(TURN_MS)).checked_ilog(4).map_or(0, |steps| steps + 1)
 }
 
 /// Returns whether a candidate has GPUs, and all of them are measured to be idle.

@@ -1,16 +1,20 @@
 //! Which candidates one gang may take, each by itself, and in which order.
 
-use protocol::ids::UnixMs;
+use std::collections::BTreeSet;
+
+use protocol::ids::{PoolName, UnixMs};
 use protocol::pool::{Amounts, Resource};
 
 use super::candidates::{Candidate, Candidates, Cost, Kind, PoolCandidates};
+use crate::commands::PreemptionBasis;
 use crate::quota::ledger::NOTHING;
-use crate::quota::reclaim::{Rights, is_gpu};
+use crate::quota::reclaim::{Released, Rights, is_gpu};
 use crate::state::usage::holds;
+use crate::state::{Attempt, TimelineEvent, Workload};
 
 /// Whom a search may preempt, apart from its pool's extra members and the claims of its lower priorities.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(in crate::queue) struct Scope {
+pub(in crate::queue) struct Scope<'s> {
     /// Workloads that have bypassed the gang.
     pub(in crate::queue) backfills: bool,
     /// True if that excludes those of other pools within their entitlements.
@@ -25,9 +29,13 @@ pub(in crate::queue) struct Scope {
     pub(in crate::queue) only_attempts: bool,
     /// True if only capacity counts, and the caller checks the quota.
     pub(in crate::queue) ignores_quota: bool,
+    /// The gang's right to the workloads of other pools.
+    pub(in crate::queue) basis: PreemptionBasis,
+    /// Other pools that lose nothing but backfills.
+    pub(in crate::queue) spared: Option<&'s BTreeSet<&'s PoolName>>,
 }
 
-impl Scope {
+impl Scope<'_> {
     /// Returns the most that the gang's pool could give up for it in a cluster, without backfills.
     pub(in crate::queue) fn own_resources(self, candidates: &Candidates<'_>, rights: &Rights<'_>) -> Amounts {
         let Some(pool) = candidates.of_pool(&rights.by.pool) else { return Amounts::default() };
@@ -44,9 +52,9 @@ impl Scope {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Tier {
     pub(super) protected_until: Option<UnixMs>,
+    pub(super) kind: Kind,
     /// False for claims and backfills, which knew that they might have to give way.
     pub(super) is_unconditional: bool,
-    pub(super) kind: Kind,
 }
 
 /// A candidate as one gang sees it. The lowest is preempted first.
@@ -66,6 +74,43 @@ pub(super) struct Offers {
     pub(super) in_order: Vec<u32>,
     /// By candidate.
     rights: Vec<Option<Right>>,
+    /// By pool.
+    turns: Vec<Turns>,
+}
+
+/// Which workloads of a pool a gang may preempt only after their turns.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Turns {
+    None,
+    /// Those that got a turn.
+    #[default]
+    Given,
+    /// Also those with more than these GPUs, in thousandths. Their pool would lose more of its reservation than the gang
+    /// gains.
+    Above(u64),
+    All,
+}
+
+impl Turns {
+    fn of(pool: &PoolName, rights: &Rights<'_>) -> Self {
+        match rights.basis {
+            _ if *pool == rights.by.pool || rights.moves => Self::Given,
+            PreemptionBasis::Turn => Self::All,
+            _ if rights.is_reserved_against(pool) => Self::None,
+            _ => rights
+                .unreserved_gpus(pool)
+                .map_or(Self::Given, |gpus| Self::Above(gpus + rights.needs.of(&Resource::Gpu))),
+        }
+    }
+
+    fn protected_until(self, candidate: &Candidate<'_>) -> Option<UnixMs> {
+        match self {
+            Self::None => candidate.min_run_until,
+            Self::Given => candidate.protected_until(),
+            Self::Above(gpus) if candidate.total.gpu_milli <= gpus => candidate.protected_until(),
+            Self::Above(_) | Self::All => candidate.min_run_until.max(candidate.turn_until),
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -86,13 +131,18 @@ impl Right {
 }
 
 impl Offers {
-    pub(super) fn new(candidates: &Candidates<'_>, rights: &Rights<'_>, scope: Scope) -> Self {
+    pub(super) fn new(candidates: &Candidates<'_>, rights: &Rights<'_>, scope: Scope<'_>) -> Self {
         let mut all = vec![None; candidates.all.len()];
-        let may_lose =
-            |pool: &PoolCandidates<'_>| pool.borrows || pool.has_cpu_only || rights.is_guaranteed || rights.moves;
-        for pool in
-            candidates.pools.iter().filter(|pool| (scope.other_pools && may_lose(pool)) || *pool.name == rights.by.pool)
-        {
+        let mut turns = vec![Turns::default(); candidates.pools.len()];
+        let may_lose = |pool: &PoolCandidates<'_>| match rights.basis {
+            PreemptionBasis::Entitlement => pool.borrows || pool.has_cpu_only || rights.is_guaranteed || rights.moves,
+            _ => scope.spared.is_none_or(|spared| !spared.contains(pool.name)),
+        };
+        for (pool, turns) in candidates.pools.iter().zip(&mut turns) {
+            if !(scope.other_pools && may_lose(pool)) && *pool.name != rights.by.pool {
+                continue;
+            }
+            *turns = Turns::of(pool.name, rights);
             let right = right_in(pool, rights, scope);
             for candidate in
                 pool.indices.iter().map(|index| &candidates.all[*index]).filter(|candidate| !candidate.is_taken)
@@ -115,13 +165,20 @@ impl Offers {
             let is_wanted = move |right: Right| right.is_conditional() == is_conditional;
             (0..).zip(&all).filter(move |(_, right)| right.is_some_and(is_wanted)).map(|(index, _)| index)
         };
-        Self { in_order: with(true).chain(with(false)).collect(), rights: all }
+        let mut in_order: Vec<u32> = with(true).chain(with(false)).collect();
+        let offers = Self { in_order: vec![], rights: all, turns };
+        let offer = |index: &u32| offers.of(&candidates.all[*index as usize]);
+        // For most gangs the candidates are in order already.
+        if !in_order.is_sorted_by_key(|index| offer(index).map(|offer| offer.tier)) {
+            in_order.sort_by_cached_key(offer);
+        }
+        Self { in_order, ..offers }
     }
 
     pub(super) fn of(&self, candidate: &Candidate<'_>) -> Option<Offer> {
         let right = self.rights[candidate.index]?;
         let is_unconditional = !right.is_conditional();
-        let protected_until = candidate.protected_until.filter(|_| is_unconditional);
+        let protected_until = self.turns[candidate.pool].protected_until(candidate).filter(|_| is_unconditional);
         Some(Offer {
             tier: Tier { protected_until, is_unconditional, kind: candidate.kind },
             cost: candidate.cost,
@@ -135,7 +192,7 @@ impl Offers {
 fn right_in<'r>(
     pool: &PoolCandidates<'_>,
     rights: &'r Rights<'r>,
-    scope: Scope,
+    scope: Scope<'_>,
 ) -> impl Fn(&Candidate<'_>) -> Option<Right> + use<'r> {
     let is_own = *pool.name == rights.by.pool;
     let uses_gpus = rights.needs.of(&Resource::Gpu) > 0;
@@ -145,19 +202,47 @@ fn right_in<'r>(
     };
     let borrows_gpus = exceeds(true);
     let borrows_rest = exceeds(false);
+    let Scope { only_attempts, own_pool, .. } = scope;
     move |candidate| match candidate.kind {
-        Kind::Attempt if rights.moves && candidate.protected_until.is_none() => {
-            rights.reason(candidate.workload, &NOTHING).map(|_| Right::Full)
+        Kind::Attempt if rights.moves && candidate.protected_until().is_none() => {
+            rights.reason(candidate.workload, Released::nothing()).map(|_| Right::Full)
         }
         _ if rights.moves => None,
-        Kind::Claim | Kind::Member if scope.only_attempts => None,
+        Kind::Claim | Kind::Member if only_attempts => None,
         Kind::Claim => {
             (is_own && candidate.workload.spec.priority < rights.by.spec.priority).then_some(Right::Conditional)
         }
         Kind::Member if is_own => Some(Right::Full),
-        _ if is_own => (scope.own_pool && rights.within_pool(candidate.workload).is_some()).then_some(Right::Full),
+        // It would get the victim's cpu, and lose that again to whoever needs the freed GPUs.
+        _ if is_own
+            && !uses_gpus
+            && candidate.total.gpu_milli > 0
+            && was_preempted(rights.by)
+            && yielded_in_vain(candidate.workload) =>
+        {
+            None
+        }
+        _ if is_own => (own_pool && rights.within_pool(candidate.workload).is_some()).then_some(Right::Full),
+        _ if rights.basis != PreemptionBasis::Entitlement => {
+            rights.reason_for_members(candidate.workload, &candidate.members, Released::nothing()).map(|_| Right::Full)
+        }
         _ if !uses_gpus => borrows_rest.then_some(Right::Full),
         _ if borrows_gpus && candidate.total.gpu_milli > 0 => Some(Right::Full),
         _ => (borrows_rest || rights.may_strand(&candidate.total)).then_some(Right::CpuAndMemory),
     }
+}
+
+pub(super) fn was_preempted(workload: &Workload) -> bool {
+    workload.attempts.last().is_some_and(Attempt::is_preempted)
+}
+
+/// Returns true if a workload's last preemption was for its own pool, and it was back within a minute of its end.
+pub(super) fn yielded_in_vain(workload: &Workload) -> bool {
+    let last = workload.timeline.iter().rev().find_map(|entry| match &entry.what {
+        TimelineEvent::Preempted { pool, .. } | TimelineEvent::Shrunk { pool, .. } => Some((pool, entry.at)),
+        _ => None,
+    });
+    let Some(((pool, at), attempt)) = last.zip(workload.live_attempt()) else { return false };
+    let back_at = attempt.resize.as_ref().and(attempt.sized_at()).unwrap_or(attempt.bound_at);
+    *pool == workload.pool && back_at.0.saturating_sub(at.0) <= workload.spec.longest_grace_period().0 + 60_000
 }

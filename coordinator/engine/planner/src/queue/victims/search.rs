@@ -14,9 +14,10 @@ use smallvec::SmallVec;
 
 use super::candidates::{Cost, Kind};
 use super::domains;
-use super::scope::{Offer, Offers, Scope, Tier};
+use super::scope::{Offer, Offers, Scope, Tier, was_preempted, yielded_in_vain};
 use super::selection::{Pick, Selection};
 use super::trial::{Trial, freed_by};
+use crate::commands::PreemptionBasis;
 use crate::level::Level;
 use crate::placement::clusters::{ModelOrder, TargetCluster};
 use crate::placement::fit::{GroupAssignment, GroupShape, packing_order};
@@ -24,8 +25,8 @@ use crate::queue::candidates::would_hold;
 use crate::queue::reservations::ReservationAccess;
 use crate::queue::survey::Survey;
 use crate::quota::reclaim::Rights;
+use crate::state::Workload;
 use crate::state::usage::holds_any;
-use crate::state::{Attempt, TimelineEvent, Workload};
 
 /// How many nodes beyond the size of a group are compared at a time: those of the cheapest candidates.
 const SAMPLED_NODES: usize = 64;
@@ -36,7 +37,7 @@ const COMPARED_DOMAINS: usize = 3;
 pub(in crate::queue) struct Query<'q, 'a> {
     pub(in crate::queue) rights: &'q Rights<'q>,
     /// `None` if nothing may be preempted.
-    pub(in crate::queue) scope: Option<Scope>,
+    pub(in crate::queue) scope: Option<Scope<'q>>,
     /// The workload of `gang`: that with the rights, or one that moves for it.
     pub(in crate::queue) owner: &'q Workload,
     pub(in crate::queue) gang: &'q [GroupNeed],
@@ -52,12 +53,28 @@ pub(in crate::queue) struct VictimSet<'a> {
     pub(in crate::queue) cluster: usize,
     pub(in crate::queue) victims: Vec<Pick<'a>>,
     pub(in crate::queue) assignments: Vec<GroupAssignment>,
+    pub(in crate::queue) basis: PreemptionBasis,
 }
 
 impl VictimSet<'_> {
-    /// Returns a key that orders the sets of different clusters, the best first.
-    pub(in crate::queue) fn loss(&self) -> impl Ord + use<> {
-        (self.victims.iter().map(|pick| pick.offer.tier).max(), self.lost_work())
+    /// Returns the set that loses least. `tie` orders those that lose as much.
+    ///
+    /// Lost work decides which pool pays, and that pool's priorities then decide where.
+    pub(in crate::queue) fn cheapest<T: Ord>(sets: Vec<Self>, tie: impl Fn(&Self) -> T) -> Option<Self> {
+        let class = |set: &Self| {
+            let worst = set.worst()?;
+            Some((worst.offer.tier, worst.offer.cost.has_turn, worst.offer.cost.ahead))
+        };
+        let pool = |set: &Self| set.worst().map(|worst| worst.workload.pool.clone());
+        let least = sets.iter().min_by_key(|set| (class(set), set.lost_work(), tie(set)))?;
+        let wanted = (class(least), pool(least));
+        let priority = |set: &Self| set.worst().map(|worst| worst.workload.spec.priority);
+        let of_pool = sets.into_iter().filter(|set| (class(set), pool(set)) == wanted);
+        of_pool.min_by_key(|set| (priority(set), set.lost_work(), tie(set)))
+    }
+
+    fn worst(&self) -> Option<&Pick<'_>> {
+        self.victims.iter().max_by_key(|pick| pick.offer)
     }
 
     /// Returns the work that the victims lose, in thousandths of a GPU times ms.
@@ -125,7 +142,7 @@ impl<'a> Query<'_, 'a> {
             let found = self.search((&mut survey, surveys), &offers, shapes, work);
             found.inspect_err(|own| failure = failure.max(*own)).ok()
         });
-        let best = sets.take(COMPARED_DOMAINS).min_by_key(VictimSet::loss);
+        let best = VictimSet::cheapest(sets.take(COMPARED_DOMAINS).collect(), |_| ());
         surveys.insert(self.cluster, survey);
         best.ok_or(failure)
     }
@@ -189,7 +206,7 @@ impl<'a> Query<'_, 'a> {
             was_hindered |= search.selection.was_hindered || assignments.is_ok();
             found = assignments.and_then(|assignments| {
                 let victims = search.selection.into_victims().ok_or(Failure::Capacity)?;
-                Ok(VictimSet { cluster: self.cluster, victims, assignments })
+                Ok(VictimSet { cluster: self.cluster, victims, assignments, basis: self.rights.basis })
             });
         }
         found
@@ -452,19 +469,4 @@ impl<'s, 'a> Search<'s, 'a> {
             self.trial.set(index, pick, !is_spared);
         }
     }
-}
-
-fn was_preempted(workload: &Workload) -> bool {
-    workload.attempts.last().is_some_and(Attempt::is_preempted)
-}
-
-/// Returns true if a workload's last preemption was for its own pool, and it was back within a minute of its end.
-fn yielded_in_vain(workload: &Workload) -> bool {
-    let last = workload.timeline.iter().rev().find_map(|entry| match &entry.what {
-        TimelineEvent::Preempted { pool, .. } | TimelineEvent::Shrunk { pool, .. } => Some((pool, entry.at)),
-        _ => None,
-    });
-    let Some(((pool, at), attempt)) = last.zip(workload.live_attempt()) else { return false };
-    let back_at = attempt.resize.as_ref().and(attempt.sized_at()).unwrap_or(attempt.bound_at);
-    *pool == workload.pool && back_at.0.saturating_sub(at.0) <= workload.spec.longest_grace_period().0 + 60_000
 }

@@ -12,7 +12,7 @@ use protocol::pool::{Amounts, Resource};
 use super::candidates::{Candidates, Kind};
 use super::scope::Offer;
 use crate::quota::ledger::{PoolAmounts, of};
-use crate::quota::reclaim::Rights;
+use crate::quota::reclaim::{Released, Rights};
 use crate::state::Workload;
 use crate::state::usage::holds;
 
@@ -53,7 +53,8 @@ impl Pick<'_> {
     }
 
     /// Returns whether it may be preempted after others of its pool that hold `released`.
-    fn is_allowed(&self, rights: &Rights<'_>, released: &Amounts) -> bool {
+    fn is_allowed(&self, rights: &Rights<'_>, released: &Amounts, others: &PoolAmounts) -> bool {
+        let released = Released { own: released, others };
         let reason = match self.kind() {
             Kind::Claim if self.workload.pool == rights.by.pool => return true,
             Kind::Claim => rights.reason_for_claim(self.workload, &self.members, released),
@@ -171,7 +172,7 @@ impl<'s, 'a> Selection<'s, 'a> {
             workload,
             cluster,
             candidate: offer.candidate,
-            held: holds(&*freed),
+            held: workload.holds(&*freed),
             members: freed,
             offer,
             is_spared: false,
@@ -188,7 +189,7 @@ impl<'s, 'a> Selection<'s, 'a> {
     fn allows(&self, pick: &Pick<'_>) -> bool {
         let unclaimed = of(&self.unclaimed, &pick.workload.pool);
         if pick.kind() == Kind::Claim {
-            return pick.is_allowed(self.rights, unclaimed);
+            return pick.is_allowed(self.rights, unclaimed, &self.unclaimed);
         }
         let mut released = Cow::Borrowed(of(&self.released, &pick.workload.pool));
         if !unclaimed.is_empty() {
@@ -200,13 +201,13 @@ impl<'s, 'a> Selection<'s, 'a> {
             if let Some(own) = self.removed.get(&pick.workload.uid).filter(|_| self.merges_members) {
                 others.to_mut().take_all(&holds(own));
             }
-            return pick.is_allowed(self.rights, &others);
+            return pick.is_allowed(self.rights, &others, &self.released);
         };
         let mut earlier = released.into_owned();
         earlier.take_all(&largest.held);
-        let is_allowed = pick.is_allowed(self.rights, &earlier);
+        let is_allowed = pick.is_allowed(self.rights, &earlier, &self.released);
         earlier.add_all(&pick.held);
-        is_allowed && largest.is_allowed(self.rights, &earlier)
+        is_allowed && largest.is_allowed(self.rights, &earlier, &self.released)
     }
 
     /// Returns the victims in the order in which their preemption is checked, or `None` if that would fail.
@@ -231,11 +232,11 @@ impl<'s, 'a> Selection<'s, 'a> {
         let by_workload = self.picks.chunk_by(|one, other| one.workload.uid == other.workload.uid);
         // No command names claims, so they are not checked again.
         for picks in by_workload.filter(|picks| picks[0].kind() != Kind::Claim) {
-            let released = released.entry(picks[0].workload.pool.clone()).or_default();
-            if !picks.iter().all(|pick| pick.is_allowed(self.rights, released)) {
+            let pool = &picks[0].workload.pool;
+            if !picks.iter().all(|pick| pick.is_allowed(self.rights, of(&released, pool), &released)) {
                 return None;
             }
-            released.add_all(&sizes[&picks[0].workload.uid]);
+            released.entry(pool.clone()).or_default().add_all(&sizes[&picks[0].workload.uid]);
         }
         Some(self.picks)
     }

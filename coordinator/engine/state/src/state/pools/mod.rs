@@ -17,6 +17,7 @@ use std::sync::{Arc, LazyLock};
 use protocol::budget::Budget;
 use protocol::ids::{LogIndex, Namespace, PoolName, UnixMs};
 use protocol::pool::{Amounts, OwnershipSpec, PoolSpec};
+use protocol::resources::Span;
 use record::Record;
 use serde::Serialize;
 
@@ -54,8 +55,8 @@ pub struct OwnershipRule {
     pub version: LogIndex,
 }
 
-/// A grant of entitlement credit. It raises a pool's entitlement for a while, because the pool got
-/// less than its entitlement before. So gangs that exceed the entitlement get their turn.
+/// A raised entitlement, which releases before 0.4.0 granted in place of turns. One that exists lasts until its end,
+/// and the logs of those releases need the grants for the same results.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Record)]
 #[serde(rename_all = "camelCase")]
 pub struct CreditGrant {
@@ -75,6 +76,9 @@ pub struct Pools {
     credit_grants: BTreeMap<PoolName, CreditGrant>,
     /// The log entry that last changed any pool or rule.
     pub version: LogIndex,
+    /// The log entry that last reset the balances of a pool and of those below it.
+    #[n(4, default, level = 8)]
+    resets: Arc<BTreeMap<PoolName, LogIndex>>,
 }
 
 impl Pools {
@@ -124,6 +128,36 @@ impl Pools {
         self.version = index;
         Arc::make_mut(&mut self.pools).remove(name);
         self.credit_grants.remove(name);
+        Arc::make_mut(&mut self.resets).remove(name);
+    }
+
+    /// Returns the reclaim delay of a pool, or else of the nearest one above it that has one.
+    pub fn reclaim_after(&self, pool: &PoolName) -> Option<Span> {
+        self.with_ancestors(pool).find_map(|name| self.spec(name)?.reclaim_after)
+    }
+
+    /// Returns the half-life of a pool's balances, which is inherited in the same way.
+    pub fn balance_half_life(&self, pool: &PoolName) -> Option<Span> {
+        self.with_ancestors(pool).find_map(|name| self.spec(name)?.balance_half_life)
+    }
+
+    pub(crate) fn reset_balances(&mut self, pool: &PoolName, index: LogIndex) {
+        Arc::make_mut(&mut self.resets).insert(pool.clone(), index);
+    }
+
+    /// Returns the log entry that last reset a pool's balances, or 0.
+    pub(crate) fn last_reset(&self, pool: &PoolName) -> LogIndex {
+        self.with_ancestors(pool).filter_map(|name| self.resets.get(name)).max().copied().unwrap_or_default()
+    }
+
+    /// Returns the log entry that last reset any balances, or 0.
+    pub(crate) fn latest_reset(&self) -> LogIndex {
+        self.resets.values().max().copied().unwrap_or_default()
+    }
+
+    /// Returns the pools from `pool` upwards that are not above `other` too.
+    pub fn apart_from<'p>(&'p self, pool: &'p PoolName, other: &'p PoolName) -> impl Iterator<Item = &'p PoolName> {
+        self.with_ancestors(pool).take_while(move |own| self.with_ancestors(other).all(|above| above != *own))
     }
 
     /// Returns the credit grants of all pools that have one.

@@ -22,9 +22,9 @@ const LONG_QUEUE: u64 = 20_000;
 /// The tasks of a parent that wait for capacity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Backlog {
-    /// Those that are in the queue.
+    /// The tasks that are in the queue.
     pub queued: u32,
-    /// Those that will follow them at the same position.
+    /// The tasks that will follow them at the same position.
     pub waiting: u32,
 }
 

@@ -1,0 +1,118 @@
+//! The order of victims, and the jobs that are spared or not started because their work would be lost.
+
+use super::cases::{DELAY_MS, OWED_MS, reserved_for_a};
+use super::turns::HOUR;
+use super::world::{LAGS, World};
+
+#[test]
+fn lowest_priority_of_all_clusters_goes_first() {
+    let mut world = World::new(&["1xH100", "1xH100"], DELAY_MS, LAGS[0]);
+    world.pool("a", "within");
+    world.submit("low", "pool=a w=1x8");
+    world.run(20_000);
+    world.submit("high", "pool=a w=1x8 priority=90");
+    world.run(1_000);
+    world.submit("urgent", "pool=a w=1x8 priority=100");
+    world.run(3 * OWED_MS);
+    world.assert_running("low", 0);
+    assert_eq!(world.victims, 1, "{}", world.story());
+}
+
+#[test]
+fn priorities_change_nothing_between_pools() {
+    let mut world = reserved_for_a(2, LAGS[0]);
+    world.submit("older", "pool=b w=1x8");
+    world.run(20_000);
+    world.submit("younger", "pool=c w=1x8 priority=1");
+    world.run(1_000);
+    world.submit("owner", "pool=a w=1x8");
+    world.run(OWED_MS);
+    world.assert_running("older", 1);
+}
+
+#[test]
+fn pool_that_is_furthest_ahead_loses_first() {
+    let mut world = reserved_for_a(2, LAGS[0]);
+    world.submit("of-b", "pool=b w=1x8 saves=3600000");
+    world.submit("second-of-b", &format!("pool=b w=1x8 runs={}", 7 * HOUR));
+    world.run(1_000);
+    world.pool("b", &format!("minrun={}", 7 * HOUR));
+    world.pool("c", "gpu=-/-/7");
+    world.submit("of-c", "pool=c w=1x8 saves=1000");
+    world.run_long(7 * HOUR + 60_000);
+    world.pool("c", "");
+    world.run(OWED_MS);
+    world.assert_running("of-", 2);
+    world.submit("owner", "pool=a w=1x8");
+    world.run(OWED_MS);
+    world.assert_running("of-c", 1);
+}
+
+#[test]
+fn job_that_ends_in_time_is_not_preempted() {
+    let mut world = reserved_for_a(1, LAGS[1]);
+    world.submit("borrower", "pool=b w=1x8 runs=20000 lasts=20000 grace=30000");
+    world.run(1_000);
+    world.submit("owner", "pool=a w=1x8");
+    world.run(25_000);
+    world.assert_running("owner", 1);
+    assert_eq!(world.victims, 0);
+}
+
+#[test]
+fn job_that_overruns_is_preempted_after_all() {
+    let mut world = reserved_for_a(1, LAGS[1]);
+    world.submit("borrower", "pool=b w=1x8 lasts=20000 grace=30000 exits=0");
+    world.run(1_000);
+    world.submit("owner", "pool=a w=1x8");
+    world.run(27_000);
+    world.assert_running("owner", 1);
+}
+
+#[test]
+fn backfill_starts_only_if_it_can_finish_or_save() {
+    for (job, running) in [("lasts=36000000", 0), ("lasts=36000000 saves=5000", 1), ("lasts=10000", 1)] {
+        let mut world = World::new(&["1xH100"], DELAY_MS, LAGS[0]);
+        world.submit("first", "w=1x4 runs=20000 lasts=20000");
+        world.run(1_000);
+        world.submit("gang", "w=1x8");
+        world.submit("backfill", &format!("w=1x4 {job}"));
+        world.run(3_000);
+        world.assert_running("backfill", running);
+        if running == 0 {
+            let summary = world.why("backfill").summary;
+            assert!(summary.contains("stopped before it could finish or save"), "{summary}");
+        }
+    }
+}
+
+#[test]
+fn small_job_does_not_end_a_mostly_reserved_gang() {
+    // The pool that is first by name is entitled to the last GPU.
+    for (pool, victims) in [("a", 0), ("z", 1)] {
+        let mut world = World::new(&["2xH100"], DELAY_MS, LAGS[0]);
+        [(pool, "gpu=15"), ("b", "")].iter().for_each(|(name, text)| world.pool(name, text));
+        world.submit("gang", &format!("pool={pool} w=2x8"));
+        world.run(1_000);
+        world.submit("tiny", "pool=b w=1x1 runs=1000");
+        world.run_long(7 * HOUR);
+        assert_eq!(world.victims, 0, "{}", world.story());
+        world.run_long(2 * HOUR);
+        world.assert_running("gang", 1);
+        assert_eq!(world.victims, victims, "{}", world.story());
+    }
+}
+
+#[test]
+fn cpu_and_gpu_jobs_do_not_displace_each_other_for_ever() {
+    let mut world = World::new(&["1xH100"], DELAY_MS, LAGS[1]);
+    [("a", ""), ("b", "gpu=2 within")].iter().for_each(|(name, text)| world.pool(name, text));
+    world.submit("cpu", "pool=b w=1x40cpu priority=1");
+    world.submit("small", "pool=b w=1x2");
+    world.submit_many("ray", 2, "pool=a w=1..2x4 grace=7000");
+    world.run(120_000);
+    let victims = world.victims;
+    world.run(60_000);
+    world.assert_running("small", 1);
+    assert_eq!(world.victims, victims, "{}", world.story());
+}

@@ -311,7 +311,15 @@ impl Agent {
             self.reports.send(record, out);
             return Ok(());
         }
-        let (state, launched) = match self.table.allocate(&order) {
+        let allocation = self.table.allocate(&order).or_else(|_| {
+            // The leader may know of failures whose acknowledgements have not arrived.
+            self.records
+                .iter()
+                .filter(|(_, record)| record.is_final())
+                .for_each(|(ended, _)| self.table.release(*ended));
+            self.table.allocate(&order)
+        });
+        let (state, launched) = match allocation {
             Ok(assignment) => {
                 (AttemptState::Accepted, Some(Box::new(Launched { order: *order, assignment, sized: None })))
             }
@@ -413,7 +421,11 @@ impl Agent {
         report.at = unix;
         if record.is_final() {
             let _ = self.unowned.observe(attempt, &record.progress.report.state);
-            self.table.release(attempt);
+            // Otherwise a frame could offer its nodes to others before the coordinators know that it keeps them.
+            if !matches!(record.progress.report.state, AttemptState::Failed { class: FailureClass::Infrastructure, .. })
+            {
+                self.table.release(attempt);
+            }
         }
         self.save_and_report(attempt, out)
     }
@@ -439,6 +451,7 @@ impl Agent {
             return Ok(());
         }
         if record.is_final() {
+            self.table.release(attempt);
             self.records.remove(&attempt);
             self.journal.remove(attempt);
             out.push(Output::Forget { attempt });

@@ -205,3 +205,17 @@ fn node_gpu_condition_explains_failure() {
     table.kubernetes_changed(vec![(node, Default::default())], &[], MonotonicMs(0));
     assert_eq!(cause(&table, 1).unwrap(), "one of node a (AcceleratedHardwareReady=False)");
 }
+
+#[test]
+fn interrupted_attempt_is_held_until_the_leader_knows() {
+    let (mut agent, _) = open(&Disk::default(), vec![]);
+    connect(&mut agent, 0, R1, 1, 60_000);
+    let free = |agent: &Agent| agent.table().columns().free_cpu_milli.iter().sum::<u64>();
+    let all = free(&agent);
+    step(&mut agent, 1, command(R1, 1, 1, launch(1, 1, 8)));
+    let out = step(&mut agent, 2, Input::Runtime { attempt: attempt(1), state: failed(FailureClass::Infrastructure) });
+    assert!(free(&agent) < all);
+    let message = CoordinatorMessage::ReportCommitted { attempt: attempt(1), revision: reports(&out)[0].1.revision };
+    step(&mut agent, 3, Input::FromCoordinator { replica: R1, message });
+    assert_eq!(free(&agent), all);
+}

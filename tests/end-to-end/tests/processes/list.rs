@@ -168,6 +168,7 @@ const KUBERNETES: Tests = &[
     ("adoption::old_manifests_move_to_the_chart", adoption::of_old_manifests),
     ("landing::random_gangs_land_as_planned", landing::random::gangs),
     ("chart::adopts_kustomize_installations", chart::lifecycle::adopts_kustomize_installations),
+    ("eviction::gang_keeps_its_nodes", eviction::gang_keeps_its_nodes),
     ("chart::injected_containers_are_planned_and_admitted", chart::meshes::injected_containers),
     ("upkeep::pods_survive_ca_replacement", upkeep::ca::of_kubernetes),
     ("kinds::built_in_kinds_survive_losses_and_preemption", kinds::lifecycle::of_kubernetes_and_kuberay),

@@ -33,6 +33,7 @@ mod deploy;
 mod dev;
 mod doctor;
 mod environment;
+mod eviction;
 mod exhausted;
 mod failover;
 mod federation;

@@ -53,7 +53,7 @@ own="{name: istio-init, image: '$IMAGE', securityContext: {capabilities: {add: [
 job written '' "$own" | tidewater submit -f -
 job other-image "mesh/image: docker.io/istio/proxyv2-own" '' | tidewater submit -f -
 job overridden "mesh/image: '$IMAGE', proxy.istio.io/overrides: '{}'" '' | tidewater submit -f -
-for name in written other-image overridden; do fails 1 'as container istio-init does' tidewater wait $name; done
+for name in written other-image overridden; do eventually prints 'as container istio-init does' tidewater why $name; done
 
 # A job's service account can't write the agent's annotation, with or without a controller in between.
 $KUBECTL create rolebinding all --clusterrole=edit --serviceaccount=default:spark

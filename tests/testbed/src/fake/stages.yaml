@@ -157,6 +157,18 @@ spec:
       {{ $now := Now }}
       {{ $root := . }}
       phase: Failed
+      {{ if .spec.initContainers }}
+      initContainerStatuses:
+      {{ range .spec.initContainers }}
+      - name: {{ .name | Quote }}
+        image: {{ .image | Quote }}
+        imageID: ""
+        restartCount: 0
+        ready: false
+        started: false
+        state: {terminated: {exitCode: 0, reason: Completed, startedAt: {{ $root.status.startTime | Quote }}, finishedAt: {{ $now | Quote }}}}
+      {{ end }}
+      {{ end }}
       containerStatuses:
       {{ range .spec.containers }}
       - name: {{ .name | Quote }}

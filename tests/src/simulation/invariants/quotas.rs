@@ -40,7 +40,11 @@ fn check_entitlements(recent: &VecDeque<State>, preemption: &Preemption) -> Resu
             all.get(pool).and_then(|sums| sums.get("gpu")).copied().unwrap_or(0)
         };
         // The division rounds to whole devices, so more demand can cost a pool a part of one.
-        if recent.iter().filter(|state| state.pools.version == planned.version).all(|state| least(state) >= stated + 1_000) {
+        if recent
+            .iter()
+            .filter(|state| state.pools.version == planned.version)
+            .all(|state| least(state) >= stated + 1_000)
+        {
             return Err(format!("{} preempts as if pool {pool} were entitled to only {stated} gpu", preemption.by));
         }
     }

@@ -3,6 +3,7 @@
 
 mod candidate;
 mod compact_score;
+mod details;
 mod domains;
 mod grouped;
 mod scales;
@@ -25,6 +26,7 @@ use crate::workload::{Feature, Framework, Spread};
 
 pub use candidate::{Candidate, ScoreTerm};
 pub use compact_score::Criterion;
+pub use details::WaitDetail;
 pub use domains::DomainShortage;
 pub use grouped::Grouped;
 pub use scales::{CLAIM_DIVISOR, FRAGMENT_DIVISOR, data_step};
@@ -412,32 +414,6 @@ pub struct Waiting {
     /// Further rules that apply. Clients before 0.4.0 reject a `rule` that they don't know, but ignore this field.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub details: Vec<WaitDetail>,
-}
-
-/// A further rule that decides when a workload starts.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", rename_all_fields = "camelCase", tag = "kind")]
-pub enum WaitDetail {
-    /// It exceeds its pool's entitlement, and gets a turn if nothing changes.
-    Turn {
-        /// When workloads are preempted for it.
-        at: UnixMs,
-    },
-    /// It would fit on earmarked nodes, but be stopped there before it could finish or save.
-    CannotSave,
-    /// The healthy nodes of its failed attempt are earmarked for it.
-    KeepsNodes {
-        /// When the earmark ends.
-        until: UnixMs,
-    },
-    /// Non-preemptible workloads have GPUs on nodes that it needs.
-    NonPreemptible {
-        /// The first of these workloads.
-        workloads: Vec<String>,
-    },
-    /// A rule of a later release.
-    #[serde(other)]
-    Unknown,
 }
 
 /// A rule that keeps a workload from capacity that is free, or that other pools have borrowed.

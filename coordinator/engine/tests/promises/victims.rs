@@ -104,7 +104,7 @@ fn small_job_does_not_end_a_mostly_reserved_gang() {
 }
 
 #[test]
-fn cpu_and_gpu_jobs_do_not_displace_each_other_for_ever() {
+fn cpu_and_gpu_jobs_stop_displacing_each_other() {
     let mut world = World::new(&["1xH100"], DELAY_MS, LAGS[1]);
     [("a", ""), ("b", "gpu=2 within")].iter().for_each(|(name, text)| world.pool(name, text));
     world.submit("cpu", "pool=b w=1x40cpu priority=1");

@@ -58,7 +58,7 @@ pub(crate) fn fleet_usage(
         fleet.add_all(target.initially_free());
     }
     held.values().for_each(|held| fleet.add_all(held));
-    // It is only limited, and commands of earlier feature levels can't name it.
+    // Disk is only limited, and commands of earlier feature levels can't name it.
     fleet.0.remove(&Resource::Disk);
     let mut usage = FleetUsage { usable, fleet, held, demands, unplaceable: BTreeSet::new() };
     if !context.state.pools.is_unconfigured() {

@@ -60,7 +60,7 @@ pub(super) struct ActiveReservations<'a> {
 /// The reserved nodes that a workload may use.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ReservationAccess {
-    /// Those of the listed pools. The nodes of earmarks are open, unless they are listed.
+    /// The nodes of the listed pools. The nodes of earmarks are open, unless they are listed.
     Only(BTreeSet<ReservationId>),
     AllBut(BTreeSet<ReservationId>),
 }

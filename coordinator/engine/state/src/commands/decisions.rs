@@ -64,12 +64,13 @@ pub struct Preemption {
 /// A gang's right to the capacity of other pools.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, record::Record)]
 pub enum PreemptionBasis {
-    /// It is within its pool's entitlement, and takes what they have borrowed.
+    /// The gang is within its pool's entitlement, and takes what other pools have borrowed.
     #[default]
     Entitlement,
-    /// It is within its pool's reservation, and takes what they hold beyond theirs.
+    /// The gang is within its pool's reservation, and takes what other pools hold beyond theirs.
     Reservation,
-    /// Its pool is behind, so it takes what they hold beyond their reservations. Only the planner knows the balances.
+    /// The gang's pool is behind, so the gang takes what other pools hold beyond their reservations. Only the planner
+    /// knows the balances.
     Turn,
 }
 

@@ -82,10 +82,10 @@ pub(super) struct Offers {
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Turns {
     None,
-    /// Those that got a turn.
+    /// The workloads that got a turn.
     #[default]
     Given,
-    /// Also those with more than these GPUs, in thousandths. Their pool would lose more of its reservation than the gang
+    /// Also the workloads with more than these GPUs, in thousandths. Their pool would lose more of its reservation than the gang
     /// gains.
     Above(u64),
     All,
@@ -213,7 +213,7 @@ fn right_in<'r>(
             (is_own && candidate.workload.spec.priority < rights.by.spec.priority).then_some(Right::Conditional)
         }
         Kind::Member if is_own => Some(Right::Full),
-        // It would get the victim's cpu, and lose that again to whoever needs the freed GPUs.
+        // The gang would get the victim's cpu, and lose that again to whoever needs the freed GPUs.
         _ if is_own
             && !uses_gpus
             && candidate.total.gpu_milli > 0

@@ -1,6 +1,7 @@
 //! Waits of jobs: the Philly trace in virtual time, through the planner and the baselines
 //! (`replay::method::waits`). The planner runs with and without declared run times, and with both
-//! queue orders. Without the trace on this machine the benchmark is skipped.
+//! queue orders, and once with jobs that never checkpoint. The top level of the result has the
+//! figures of the default settings. Without the trace on this machine the benchmark is skipped.
 //!
 //! Pools reserve what they use on average, nine tenths of the fleet in all. Jobs declare
 //! checkpoints every 30 minutes, and no run time unless stated. The planner's results include the
@@ -34,6 +35,9 @@ const QUICK: usize = 300;
 /// The seeds of held-out traces with the same jobs, which weren't used during development.
 const HELD_OUT: [u64; 3] = [1, 2, 3];
 
+/// The figures of the default settings that are repeated at the top level.
+const HEADLINES: [&str; 4] = ["lost_gpu_h", "lost_gpu_h_by_reason", "gpu_weighted_wait_s", "least_of_entitlement"];
+
 /// One simulated run.
 struct Run<'t> {
     trace: &'t Trace,
@@ -45,7 +49,7 @@ struct Run<'t> {
 
 impl Run<'_> {
     fn label(&self) -> String {
-        let label = label(self.policy, self.terms);
+        let label = label(self.policy, self.terms) + if self.trace.has_checkpoints { "" } else { ", no checkpoints" };
         self.shifted_by.map_or(label.clone(), |seed| format!("{label}, shifted by seed {seed}"))
     }
 }
@@ -102,7 +106,9 @@ pub fn run(quick: bool, save: bool) -> Result<Figures> {
     let others: Vec<(u64, Trace)> = others.into_iter().collect::<Result<_>>()?;
     let trace = trace_of(list)?;
     let run = |trace, shifted_by, (policy, terms)| Run { trace, shifted_by, policy, terms };
-    let mut runs: Vec<Run<'_>> = as_it_is().into_iter().map(|of| run(&trace, None, of)).collect();
+    let unsaved = trace.clone().without_checkpoints();
+    let mut runs = vec![run(&unsaved, None, (Name::Tidewater, Terms::default()))];
+    runs.extend(as_it_is().into_iter().map(|of| run(&trace, None, of)));
     runs.extend(others.iter().flat_map(|(seed, trace)| held_out().map(|of| run(trace, Some(*seed), of))));
     let ran = all(&runs)?;
     let (mut found, mut elsewhere, mut drawn): (Vec<Value>, Vec<Value>, Vec<replay::report::LabeledOutcome>) =
@@ -126,7 +132,13 @@ pub fn run(quick: bool, save: bool) -> Result<Figures> {
         if let Some(seed) = run.shifted_by {
             figures["shifted_by_seed"] = json!(seed);
             elsewhere.push(figures);
+        } else if !run.trace.has_checkpoints {
+            json.insert("unfinished_jobs".into(), figures["unfinished_jobs"].clone());
+            json.insert("without_checkpoints".into(), figures);
         } else {
+            if run.policy == Name::Tidewater && run.terms == Terms::default() {
+                json.extend(HEADLINES.map(|key| (key.to_owned(), figures[key].clone())));
+            }
             found.push(figures);
             drawn.push((run.label(), outcome));
         }

@@ -9,7 +9,7 @@ use super::explain::left;
 use crate::placement::exclusions::{CORDONED, OTHER_ZONES};
 use crate::state::planner_memory::PlannerMemory;
 use crate::state::reasons::{
-    Borrower, Candidate, Obstacle, QuotaBound, Shortfall, WaitCause, WaitRule, Waiting, largest_share,
+    Borrower, Candidate, Obstacle, QuotaBound, Shortfall, WaitCause, WaitDetail, WaitRule, Waiting, largest_share,
 };
 use crate::state::{UnmetDependency, Workload};
 
@@ -17,8 +17,12 @@ use crate::state::{UnmetDependency, Workload};
 /// obstacle.
 pub(super) fn cures(waiting: &Waiting, now: UnixMs) -> Vec<String> {
     let mut cures: Vec<String> = vec![];
-    for cure in every_cure(waiting, now).into_iter().chain(waiting.rule.as_ref().and_then(|rule| rule_cure(rule, now)))
-    {
+    let of_rule = waiting.rule.as_ref().and_then(|rule| rule_cure(rule, now));
+    let turn = waiting.details.iter().find_map(|detail| match detail {
+        WaitDetail::Turn { at } => Some(format!("its pool gets a turn, in {}", left(*at, now))),
+        _ => None,
+    });
+    for cure in every_cure(waiting, now).into_iter().chain(of_rule).chain(turn) {
         if !cures.contains(&cure) {
             cures.push(cure);
         }

@@ -33,6 +33,8 @@ fn no_reclaim_is_promised_that_would_not_help() {
     world.run(2 * DELAY_MS);
     assert_eq!(rule(&world), Some(WaitRule::NoVictims));
     assert_eq!(world.victims, 0);
+    let summary = world.why("owner").summary;
+    assert!(summary.contains("non-preemptible workloads are in its way: default/firm"), "{summary}");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Reservations hold along the whole tree, and arrive.
 
-use super::cases::{DELAY_MS, OWED_MS, reserved_for_a};
+use super::cases::{DELAY_MS, OWED_MS};
 use super::world::{LAGS, World};
 
 fn with_pools(clusters: &[&str], pools: &[(&str, &str)]) -> World {
@@ -35,19 +35,6 @@ fn non_preemptible_jobs_share_their_nodes() {
     world.submit("gang", "pool=a w=2x8");
     world.run(OWED_MS);
     world.assert_running("gang", 1);
-}
-
-#[test]
-fn why_blames_non_preemptible_jobs() {
-    let mut world = reserved_for_a(2, LAGS[0]);
-    for node in 0..2 {
-        world.start_on(node, &format!("firm{node}"), "pool=a w=1x1xH100 firm");
-        world.start_on(node, &format!("borrower{node}"), "pool=b w=1x7xH100");
-    }
-    world.submit("owner", "pool=a w=1x8");
-    world.run(2 * DELAY_MS);
-    let summary = world.why("owner").summary;
-    assert!(summary.contains("non-preemptible workloads are in its way: default/firm"), "{summary}");
 }
 
 #[test]

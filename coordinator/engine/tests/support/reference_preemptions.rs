@@ -51,20 +51,19 @@ pub fn check_preemption(before: &State, p: &Preemption, now: UnixMs) -> Result<(
         let held_by_pool = held_by_pool(&left, |w| lives_in(w, &p.clusters) && !is_ending(w));
         return check_moves(before, p, (&fleet, of_pool(&held_by_pool, &by.pool), entitlements.get(&by.pool)));
     }
+    let exceeds_entitlement =
+        |held_by_pool: &BTreeMap<PoolName, ResourceSums>, workload: &Workload, resource_name: &String| {
+            let entitlement = amount_of(entitlements.get(&workload.pool), resource_name);
+            amount_of(held_by_pool.get(&workload.pool), resource_name) > entitlement
+                && entitlement < amount_of(Some(&fleet), resource_name)
+                && is_divided(before, &fleet, resource_name)
+        };
     for shrink in &p.shrinks {
         let workload = &before.workloads[&shrink.key];
         let held_by_pool = held_by_pool(&left, |w| lives_in(w, &p.clusters) && !is_ending(w));
         let mut gives = ResourceSums::new();
         shrink.members.iter().for_each(|group| add_group(&mut gives, group));
-        let exceeds = |resource_name: &String| {
-            let (has, entitlement) = (
-                amount_of(held_by_pool.get(&workload.pool), resource_name),
-                amount_of(entitlements.get(&workload.pool), resource_name),
-            );
-            has > entitlement
-                && entitlement < amount_of(Some(&fleet), resource_name)
-                && is_divided(before, &fleet, resource_name)
-        };
+        let exceeds = |resource_name: &String| exceeds_entitlement(&held_by_pool, workload, resource_name);
         let was_backfilled =
             workload.attempts.last().is_some_and(|a| a.decision.bypassed.iter().any(|q| q.uid == by.uid));
         if workload.pool != by.pool
@@ -95,15 +94,7 @@ pub fn check_preemption(before: &State, p: &Preemption, now: UnixMs) -> Result<(
         }
         let held_by_pool =
             held_by_pool(before, |w| lives_in(w, &p.clusters) && !is_ending(w) && !gone.contains(&w.key));
-        let exceeds = |resource_name: &String| {
-            let (has, entitlement) = (
-                amount_of(held_by_pool.get(&workload.pool), resource_name),
-                amount_of(entitlements.get(&workload.pool), resource_name),
-            );
-            has > entitlement
-                && entitlement < amount_of(Some(&fleet), resource_name)
-                && is_divided(before, &fleet, resource_name)
-        };
+        let exceeds = |resource_name: &String| exceeds_entitlement(&held_by_pool, workload, resource_name);
         let lower = workload.pool == by.pool && workload.spec.priority < by.spec.priority;
         let within = before.pools.spec(&by.pool).is_some_and(|s| s.preemption_within == WithinPool::ByPriority);
         let least = before.pools.spec(&by.pool).is_some_and(|s| s.order == QueueOrder::LeastServed);
@@ -176,7 +167,8 @@ fn check_moves(
 ) -> Result<(), String> {
     let gang = requests(&before.workloads[&p.by]);
     for (resource_name, needs) in gang.iter().filter(|(resource_name, _)| is_divided(before, fleet, resource_name)) {
-        let (has, entitlement) = (amount_of(Some(&held_by_pool), resource_name), amount_of(entitlement, resource_name));
+        let has = amount_of(Some(&held_by_pool), resource_name);
+        let entitlement = amount_of(entitlement, resource_name);
         if has + needs > entitlement && entitlement < amount_of(Some(fleet), resource_name) {
             return Err(format!(
                 "workloads move for {}, which exceeds its pool's entitlement to {resource_name}",

@@ -2,31 +2,25 @@
 
 use proptest::prelude::*;
 use proptest::sample::select;
-use proptest::test_runner::RngSeed;
 
 use super::cases::DELAY_MS;
 use super::turns::HOUR;
 use super::world::{LAGS, World};
 use crate::support::uid;
 
-/// Moves are searched every ten seconds, and the agents of this world take a few ticks for each start and end.
-const TOLERANCE_MS: u64 = 15_000;
-
-/// A declared duration counts from the report that the job runs, which follows its binding by a tick.
-const START_MS: u64 = 100;
+/// Moves are searched only every ten seconds.
+const TOLERANCE_MS: u64 = 10_100;
 
 fn job() -> impl Strategy<Value = String> {
-    // Ends are far from the times at which turns are decided, so that a few ticks change no decision.
+    // Ends are far from the times at which turns are decided, so that a few milliseconds change no decision.
     let durations = select(vec![47_000, 1_013_000, 3 * HOUR + 129_000, 10 * HOUR + 211_000, 31 * HOUR + 97_000]);
     let options = select(&["", "", "saves=600000", "priority=1"][..]);
-    (select(&["a", "b", "c"][..]), select(&["1x1", "1x4", "1x8", "1x8", "2x8"][..]), durations, options).prop_map(
-        |(pool, members, ms, options)| format!("pool={pool} w={members} runs={} lasts={ms} {options}", ms + START_MS),
-    )
+    (select(&["a", "b", "c"][..]), select(&["1x1", "1x4", "1x8", "1x8", "2x8"][..]), durations, options)
+        .prop_map(|(pool, members, ms, options)| format!("pool={pool} w={members} runs={ms} lasts={ms} {options}"))
 }
 
 proptest! {
-    // The seed is fixed, because in about one of 500 cases a few ticks or plans decide which of two jobs goes first.
-    #![proptest_config(ProptestConfig { cases: 96, rng_seed: RngSeed::Fixed(3), failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 96, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn jobs_start_when_the_forecast_says(
@@ -39,12 +33,12 @@ proptest! {
         let names = Vec::from_iter((0..jobs.len()).map(|number| format!("j{number}")));
         for (name, job) in names.iter().zip(&jobs) {
             world.submit(name, job);
-            world.run(1_300);
+            world.run_without_delays(1_300);
         }
         let waiting = names.iter().filter(|name| world.workload(name).attempts.is_empty());
         let forecasts = Vec::from_iter(waiting.map(|name| (name, world.forecast(name))));
         let last_ms = forecasts.iter().filter_map(|(_, forecast)| forecast.at).max().map_or(0, |at| at.0);
-        world.run_long(last_ms + TOLERANCE_MS);
+        world.run_without_delays(last_ms + TOLERANCE_MS);
         prop_assert!(world.violation.is_none(), "{}", world.story());
         for (name, forecast) in forecasts {
             let error = forecast.at.zip(world.started_ms.get(&uid(name))).map(|(at, ms)| at.0.abs_diff(*ms));
@@ -101,4 +95,18 @@ fn impossible_job_is_named_beside_turns() {
         let text = world.forecast(name).text;
         assert!(text.starts_with("it does not start unless something changes"), "{text}");
     }
+}
+
+#[test]
+fn earmark_stays_on_its_node() {
+    let mut world = World::new(&["2xH100"], DELAY_MS, LAGS[0]);
+    [("a", ""), ("b", "minrun=900000")].iter().for_each(|(name, text)| world.pool(name, text));
+    world.submit("borrower", "pool=b w=2x8");
+    world.run(1_000);
+    world.submit("owner", "pool=a w=1x1");
+    world.run(2 * DELAY_MS);
+    let earmarks = world.memory.local.earmarks.clone();
+    assert_eq!(earmarks.len(), 1);
+    world.run(1_000);
+    assert_eq!(world.memory.local.earmarks, earmarks);
 }

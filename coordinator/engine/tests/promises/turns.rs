@@ -2,6 +2,7 @@
 
 use engine::Phase;
 use engine::commands::Command;
+use engine::reasons::Explanation;
 
 use super::cases::DELAY_MS;
 use super::oracle::Trial;
@@ -56,7 +57,8 @@ fn pools_take_turns_and_stay_level() {
 #[test]
 fn why_and_forecast_name_the_time_of_a_turn() {
     let mut world = two_rivals("", "saves=600000");
-    let summary = world.why("of-b").summary;
+    let Explanation { summary, cures, .. } = world.why("of-b");
+    assert!(cures.iter().any(|cure| cure.starts_with("its pool gets a turn, in 7h 59m")), "{cures:?}");
     assert!(summary.contains("it gets a turn at 1970-01-01T08:00"), "{summary}");
     let forecast = world.forecast("of-b");
     world.run_long(9 * HOUR);
@@ -75,6 +77,32 @@ fn rest_of_a_turn_goes_to_the_next_gang() {
     world.assert_running("small", 2);
     assert_eq!(world.workload("gang2").phase, Phase::Succeeded, "{}", world.story());
     assert_eq!(world.victims, 2);
+}
+
+#[test]
+fn large_balance_buys_at_most_a_day() {
+    let mut world = two_rivals("gpu=1", "saves=600000");
+    world.run_long(100 * HOUR);
+    world.pool("a", "");
+    world.run_long(HOUR);
+    let turn = world.workload("of-b").attempts[0].decision.turn;
+    assert_eq!(turn.map(|turn| turn.0 / HOUR), Some(24), "{}", world.story());
+}
+
+#[test]
+fn gang_keeps_its_turn_through_a_reclaim() {
+    let mut world = World::new(&["3xH100"], DELAY_MS, LAGS[1]);
+    ["a", "b"].iter().for_each(|pool| world.pool(pool, ""));
+    world.submit_many("small", 3, "pool=a w=1x8 saves=600000");
+    world.run(1_000);
+    world.submit("gang", "pool=b w=2x8 saves=600000");
+    world.run_long(9 * HOUR);
+    world.pool("b", "gpu=16");
+    let node = world.workload("gang").attempts[0].placement[0].nodes[0].node.clone();
+    world.lose_node(&node);
+    world.run(30_000);
+    world.assert_running("gang", 1);
+    assert!(world.workload("gang").attempts[1].decision.turn.is_some(), "{}", world.story());
 }
 
 #[test]

@@ -47,7 +47,7 @@ pub struct World {
     agents: Vec<Agent>,
     programs: BTreeMap<Uid, Program>,
     capacity: Capacity,
-    memory: PlannerMemory,
+    pub memory: PlannerMemory,
     cache: PlanCache,
     lags: Lags,
     planned_ms: u64,
@@ -224,6 +224,23 @@ impl World {
         }
     }
 
+    /// Runs as a forecast assumes: agents and the planner react at once, and to the millisecond. After each change the
+    /// planner also gets its plan of every second for a while, which a forecast does not make.
+    pub fn run_without_delays(&mut self, ms: u64) {
+        let until_ms = self.now_ms + ms;
+        while self.violation.is_none() {
+            self.hear_agents();
+            if self.is_plan_due() {
+                self.plan_and_apply();
+            } else if self.now_ms < until_ms {
+                let periodic_ms = (self.now_ms < self.changed_ms + SETTLING_MS).then_some(self.planned_ms + IDLE_MS);
+                self.now_ms = self.next_event_ms().into_iter().chain(periodic_ms).fold(until_ms, u64::min);
+            } else {
+                break;
+            }
+        }
+    }
+
     fn next_event_ms(&self) -> Option<u64> {
         let of_workload = |workload: &Workload| {
             let Some(attempt) = workload.live_attempt() else {
@@ -313,6 +330,11 @@ impl World {
 
     fn tick(&mut self) {
         self.now_ms += TICK_MS;
+        self.hear_agents();
+        self.plan_and_apply();
+    }
+
+    fn hear_agents(&mut self) {
         for index in 0..self.agents.len() {
             let agent = &mut self.agents[index];
             agent.advance(&self.state, &self.programs, self.now_ms);
@@ -327,6 +349,9 @@ impl World {
         if self.observed < self.state.applied || self.now_ms.is_multiple_of(IDLE_MS) {
             self.observe();
         }
+    }
+
+    fn plan_and_apply(&mut self) {
         if self.proposed.is_none() && self.is_plan_due() {
             self.plan();
         }

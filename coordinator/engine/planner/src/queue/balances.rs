@@ -62,7 +62,7 @@ impl SchedulingPass<'_> {
     /// Divides the GPUs that a pool holds equally among its users, as far as they ask for them.
     fn shares_of_users(&self, pool: &PoolName) -> Vec<(&Tenant, Share)> {
         let state = self.context.state;
-        let Ok(index) = self.pools.binary_search_by(|queue| queue.name.cmp(pool)) else { return vec![] };
+        let Some(index) = self.pool_index(pool) else { return vec![] };
         let holders = state.usage(pool).into_iter().flat_map(|usage| usage.by_user.keys());
         let mut waiting: BTreeMap<&Tenant, u64> = holders.map(|user| (user, 0)).collect();
         let classes = self.pools[index].classes;

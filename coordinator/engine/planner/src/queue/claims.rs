@@ -10,6 +10,7 @@ use std::sync::Arc;
 use protocol::control::GroupPlacement;
 use protocol::ids::{PoolName, Uid, UnixMs};
 use protocol::placement::members;
+use protocol::resources::Span;
 use protocol::workload::{GroupNeed, Preemptible};
 
 use super::candidates::Place;
@@ -31,6 +32,7 @@ use crate::pods::Members;
 use crate::quota::ledger::PoolAmounts;
 use crate::quota::reclaim::Rights;
 use crate::state::planner_memory::Claim;
+use crate::state::reasons::ReservationHolder;
 use crate::state::recently_ended::SETTLING_MS;
 use crate::state::usage::{holds, total};
 use crate::state::{Attempt, QueueKey, State, Workload};
@@ -47,6 +49,20 @@ pub(super) const OVERTAKE_AFTER_MS: u64 = 3_000;
 pub(super) fn slow_from(gang: &Workload, claim: &Claim, now: UnixMs) -> Option<UnixMs> {
     let from = claim.made_at.plus(OVERTAKE_AFTER_MS);
     (gang.spec.preemptible == Preemptible::Yes && claim.turn.is_none() && claim.until > from.max(now)).then_some(from)
+}
+
+/// The conditions on which a gang starts.
+pub(super) struct Terms {
+    /// The length of its turn, if it has one.
+    pub(super) turn: Option<Span>,
+    /// The gangs for which it is preempted once they can start.
+    pub(super) bypassed: Vec<ReservationHolder>,
+}
+
+impl Terms {
+    pub(super) fn of(claim: &Claim) -> Self {
+        Self { turn: claim.turn, bypassed: claim.bypassed.clone() }
+    }
 }
 
 /// The free capacity of one node that is withheld for members of a claim.
@@ -108,13 +124,6 @@ pub(super) struct ActiveClaims<'a> {
 }
 
 impl<'a> ActiveClaims<'a> {
-    /// Changes the terms on which a gang is bound. Its placement must stay.
-    pub(super) fn amend(&mut self, gang: Uid, change: impl FnOnce(&mut Claim)) {
-        if let Some(claim) = self.ages.get(&gang).and_then(|age| self.all.get_mut(age)) {
-            change(Arc::make_mut(&mut claim.stored));
-        }
-    }
-
     pub(super) fn of(&self, gang: Uid) -> Option<&ActiveClaim<'a>> {
         self.all.get(self.ages.get(&gang)?)
     }

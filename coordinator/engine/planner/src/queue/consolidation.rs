@@ -89,7 +89,7 @@ impl<'a> SchedulingPass<'a> {
         }
         self.next.consolidation_from.remove(&uid);
         let Moves { set, destinations, .. } = moves;
-        self.claim(request, &set, destinations.len());
+        self.claim(request, &set, destinations.len(), None);
         let Some(of_gang) = self.claims.of(uid).map(|claim| claim.stored.clone()) else { return };
         for Destination { workload, cluster, placement } in destinations {
             let claim = Claim {
@@ -128,7 +128,7 @@ impl<'a> SchedulingPass<'a> {
             return Some(from);
         }
         // Borrowers get their delay, and then the search for victims that need no moves has its turn in all clusters.
-        let pool = self.pool_index(request.entry)?;
+        let pool = self.pool_index(&request.class.pool)?;
         Some(from.max(self.reclaims_from(pool, request.entry).plus(SEARCH_INTERVAL_MS)))
     }
 }

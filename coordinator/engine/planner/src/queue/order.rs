@@ -2,7 +2,7 @@
 //! for borrowing the one that is furthest behind, and in it the first workload of its queue. The same pool is next until
 //! one of its workloads gets capacity. In a fair-share pool each user has a lane, and the same applies to these.
 //!
-//! Only the first workload of each equivalence class has a turn, until the caller asks for the next one. So a round
+//! Only the first workload of each equivalence class is visited, until the caller asks for the next one. So a round
 //! costs nothing for the rest of a class that does not fit.
 
 use std::cmp::Reverse;
@@ -18,7 +18,7 @@ use crate::quota::ratio::Ratio;
 use crate::state::balances::Balances;
 use crate::state::{EquivalenceClass, PoolClasses, QueueKey, State, Tenant};
 
-/// A workload whose turn it is.
+/// A workload that a round visits.
 #[derive(Clone, Copy)]
 pub(super) struct Queued<'a> {
     /// The index of its pool among those with a queue.
@@ -49,7 +49,7 @@ impl PoolRank {
     }
 }
 
-/// The workloads of a pool, or of one of its users, that have yet to get their turn.
+/// The workloads of a pool, or of one of its users, that have yet to be visited.
 #[derive(Default)]
 struct Lane<'a> {
     standing: Standing,
@@ -155,7 +155,7 @@ impl<'a> PoolQueues<'a> {
         }
     }
 
-    /// Gives a turn to the workload that follows the last one in its class. The last one may have got capacity, so its
+    /// Adds the workload that follows the last one in its class. The last one may have got capacity, so its
     /// pool and its user are ranked again.
     pub(super) fn continue_class(&mut self, last: Queued<'a>, ledger: &Ledger<'_>, users: &Users<'_>) {
         let Queued { pool, position, class } = last;

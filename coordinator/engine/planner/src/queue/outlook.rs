@@ -24,8 +24,8 @@ pub(super) struct ComingPreemption<'a> {
 }
 
 impl<'a> SchedulingPass<'a> {
-    pub(super) fn pool_index(&self, gang: &QueueEntry) -> Option<usize> {
-        self.pools.binary_search_by(|pool| pool.name.cmp(&gang.class.pool)).ok()
+    pub(super) fn pool_index(&self, pool: &PoolName) -> Option<usize> {
+        self.pools.binary_search_by(|queue| queue.name.cmp(pool)).ok()
     }
 
     /// Searches for a gang's victims as if its reclaim delay were over. That is too slow for whole queues.
@@ -34,7 +34,7 @@ impl<'a> SchedulingPass<'a> {
         gang: &'a QueueEntry,
         position: QueueKey,
     ) -> Option<ComingPreemption<'a>> {
-        let pool = self.pool_index(gang)?;
+        let pool = self.pool_index(&gang.class.pool)?;
         let ripe_at = self.reclaims_from(pool, gang);
         if ripe_at <= self.context.now || self.placed.contains(&gang.uid) || self.claims.of(gang.uid).is_some() {
             return None;
@@ -100,7 +100,7 @@ impl<'a> SchedulingPass<'a> {
         if let Some(earmark) = self.earmarks.all.get(&gang.uid) {
             return Some(WaitRule::MinRunTime { until: earmark.until }).filter(|_| !earmark.is_turn);
         }
-        let pool = self.pool_index(gang).filter(|_| !lent.is_empty())?;
+        let pool = self.pool_index(&gang.class.pool).filter(|_| !lent.is_empty())?;
         let until = self.reclaims_from(pool, gang);
         if until > self.context.now && self.focus.is_none() {
             return Some(WaitRule::ReclaimDelay { until });

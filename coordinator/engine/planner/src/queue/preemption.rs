@@ -21,7 +21,7 @@ use protocol::pool::{Amounts, Resource};
 use protocol::workload::GroupNeed;
 
 use super::candidates::would_hold;
-use super::claims::OVERTAKE_AFTER_MS;
+use super::claims::{OVERTAKE_AFTER_MS, Terms};
 use super::order::Queued;
 use super::request::PlacementRequest;
 use super::reservations::ReservationAccess;
@@ -72,7 +72,7 @@ impl<'a> SchedulingPass<'a> {
             let found = self.find_room(queued, request, is_within, is_ripe);
             if let Some(set) = found.as_ref().filter(|set| set.protected_until().is_none()) {
                 self.pools[queued.pool].preempts |= !set.victims.is_empty();
-                self.claim(request, set, 0);
+                self.claim(request, set, 0, None);
                 self.review.reward(self.review.victim_work - work);
                 return Next::SameClass;
             }
@@ -313,8 +313,15 @@ impl<'a> SchedulingPass<'a> {
             .collect()
     }
 
-    /// Preempts victims, and gives their gang its claim. In a consolidation, the last `moved` victims move.
-    pub(super) fn claim(&mut self, request: &PlacementRequest<'a>, set: &VictimSet<'a>, moved: usize) {
+    /// Preempts victims, and gives their gang its claim. In a consolidation, the last `moved` victims move. A gang
+    /// that continues an earlier attempt or turn has `inherited` its terms.
+    pub(super) fn claim(
+        &mut self,
+        request: &PlacementRequest<'a>,
+        set: &VictimSet<'a>,
+        moved: usize,
+        inherited: Option<Terms>,
+    ) {
         let now = self.context.now;
         let gang = request.workload;
         let outranked = self.outranked_holders(request, set);
@@ -357,6 +364,7 @@ impl<'a> SchedulingPass<'a> {
         let turn = (set.basis == PreemptionBasis::Turn).then(|| self.length_of_turn(request));
         // A turn takes only the nodes of gangs that it outranks.
         bypassed.retain(|holder| turn.is_none() && !outranked.contains(&holder.uid));
+        let Terms { turn, bypassed } = inherited.unwrap_or(Terms { turn, bypassed });
         let claim = Claim {
             uid: gang.uid,
             attempt: gang.next_attempt(),

@@ -10,6 +10,7 @@ use protocol::resources::Span;
 use protocol::workload::GroupNeed;
 
 use super::candidates::Place;
+use super::claims::Terms;
 use super::order::Queued;
 use super::request::PlacementRequest;
 use super::reservations::ReservationAccess;
@@ -54,7 +55,7 @@ impl<'a> SchedulingPass<'a> {
         let ended_at = attempt.ended_at.unwrap_or(now);
         let settles_at = ended_at.plus(SETTLING_MS).plus(frame.age_ms);
         let rows = target.node_rows();
-        let [_, repeated] = avoided_on_own_nodes(gang, &gang.avoids(now));
+        let repeated = avoided_on_own_nodes(gang, &gang.avoids(now), true);
         let avoided = repeated.nodes.get(&attempt.cluster);
         for group in &mut placement {
             group.nodes.retain(|share| avoided.is_none_or(|nodes| !nodes.contains_key(&share.node)));
@@ -119,15 +120,17 @@ impl<'a> SchedulingPass<'a> {
                 .map(|place| pass.bind(request, Place { turn: kept.turn, bypassed: kept.bypassed.clone(), ..place }))
                 .is_ok()
         };
-        let [suspects, repeated] = avoided_on_own_nodes(request.workload, &request.avoids);
+        let avoided = |allows_named| avoided_on_own_nodes(request.workload, &request.avoids, allows_named);
         self.avoiding(request, place)
-            || self.avoiding_only(request, &suspects, |pass| place(pass) || pass.reclaim(request, cluster, kept))
-            || self.avoiding_only(request, &repeated, place)
+            || self.avoiding_only(request, &avoided(false), |pass| place(pass) || pass.reclaim(request, cluster, kept))
+            || self.avoiding_only(request, &avoided(true), place)
     }
 
     fn reclaim(&mut self, request: &PlacementRequest<'a>, cluster: usize, kept: &Claim) -> bool {
         let is_within = self.ledger.is_entitled_to(&request.class.pool, &request.needs, &NOTHING);
-        let Some(pool) = self.pool_index(request.entry).filter(|_| self.review.covers(cluster)) else { return false };
+        let Some(pool) = self.pool_index(&request.class.pool).filter(|_| self.review.covers(cluster)) else {
+            return false;
+        };
         self.survey_window();
         let queued = Queued { pool, position: request.position, class: request.class };
         let found = self.find_room(queued, request, is_within, true);
@@ -137,8 +140,7 @@ impl<'a> SchedulingPass<'a> {
             return false;
         }
         self.pools[pool].preempts |= !set.victims.is_empty();
-        self.claim(request, &set, 0);
-        self.claims.amend(kept.uid, |claim| claim.bypassed.clone_from(&kept.bypassed));
+        self.claim(request, &set, 0, Some(Terms::of(kept)));
         true
     }
 
@@ -165,24 +167,22 @@ impl<'a> SchedulingPass<'a> {
     }
 }
 
-/// Returns the places that a gang still avoids if that keeps it from starting. First those without the nodes that it
-/// avoids only because they were part of the failed attempt, and then also without the node that has failed it. Nodes
+/// Returns the places that a gang still avoids if that keeps it from starting. They exclude the nodes that it avoids
+/// only because they were part of the failed attempt, and with `allows_named` also the node that has failed it. Nodes
 /// with several failures in a row stay avoided, unless the attempt made progress.
-fn avoided_on_own_nodes(gang: &Workload, avoids: &AvoidedPlaces) -> [AvoidedPlaces; 2] {
+fn avoided_on_own_nodes(gang: &Workload, avoids: &AvoidedPlaces, allows_named: bool) -> AvoidedPlaces {
     let last = gang.attempts.last();
     let named = last.and_then(|attempt| attempt.incident.as_ref()).map(|incident| &incident.node);
-    [false, true].map(|allows_named| {
-        let mut avoids = avoids.clone();
-        for nodes in avoids.nodes.values_mut() {
-            nodes.retain(|node, avoided| {
-                let is_chance = |attempt: &Attempt| {
-                    attempt.number == avoided.attempt && (avoided.failures == 1 || attempt.has_run_long())
-                };
-                let is_suspect = Some(node) == named && !allows_named;
-                !last.is_some_and(is_chance) || is_suspect || avoided.is_quarantine || avoided.is_refusal
-            });
-        }
-        avoids.nodes.retain(|_, nodes| !nodes.is_empty());
-        avoids
-    })
+    let mut avoids = avoids.clone();
+    for nodes in avoids.nodes.values_mut() {
+        nodes.retain(|node, avoided| {
+            let is_chance = |attempt: &Attempt| {
+                attempt.number == avoided.attempt && (avoided.failures == 1 || attempt.has_run_long())
+            };
+            let is_suspect = Some(node) == named && !allows_named;
+            !last.is_some_and(is_chance) || is_suspect || avoided.is_quarantine || avoided.is_refusal
+        });
+    }
+    avoids.nodes.retain(|_, nodes| !nodes.is_empty());
+    avoids
 }

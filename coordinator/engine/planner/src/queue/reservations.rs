@@ -74,6 +74,11 @@ impl ReservationAccess {
         id < EARMARKS.start && self.allows_node(Some(id))
     }
 
+    /// Returns true if an ID is that of an earmark whose nodes may be used.
+    pub(super) fn is_open_earmark(&self, id: ReservationId) -> bool {
+        EARMARKS.contains(&id) && self.allows_node(Some(id))
+    }
+
     /// Takes the closed earmarks out of an access that lists pools.
     pub(super) fn without(mut self, closed: &BTreeSet<ReservationId>) -> Self {
         if let Self::Only(listed) = &mut self {
@@ -162,6 +167,13 @@ impl<'a> ActiveReservations<'a> {
             let target = targets.at_mut(cluster);
             let open = target.node_rows();
             let mut rows: Vec<u32> = earmark.nodes.iter().filter_map(|node| open.get(node).copied()).collect();
+            // A node has only one mark, so its reservation also has to tell when the earmark stops backfills.
+            for row in rows.iter().filter(|row| target.free_capacity.on_node(**row).all.gpu_milli > 0) {
+                let covering = target.free_capacity.reserved_for(*row).and_then(|id| self.all.get_mut(&id));
+                if let Some(active) = covering.filter(|active| active.stops_at().is_none_or(|at| earmark.until < at)) {
+                    active.preempts_at = Some(earmark.until);
+                }
+            }
             rows.retain(|row| target.free_capacity.reserved_for(*row).is_none());
             rows.iter().for_each(|row| target.free_capacity.reserve_for(*row, Some(id)));
             let stored = Cow::Owned(Reservation { start: None, cluster: earmark.cluster.clone(), nodes: vec![] });

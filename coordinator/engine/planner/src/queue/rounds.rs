@@ -30,7 +30,7 @@ pub(super) struct PoolProgress<'a> {
     /// Since when it has had blocked gangs, if it has any now.
     pub(super) blocked_since: UnixMs,
     is_blocked: bool,
-    /// The position of the gang that had its reservation at the start, and whether that has had its turn.
+    /// The position of the gang that had its reservation at the start, and whether that has been served.
     holder: Option<(QueueKey, bool)>,
     /// Whether one of its gangs has reserved quota.
     has_first: bool,
@@ -80,7 +80,7 @@ impl<'a> PoolProgress<'a> {
     }
 }
 
-/// Who follows a turn.
+/// The workload that a round visits next.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Next {
     /// The rest of the workload's class may get capacity.
@@ -108,8 +108,8 @@ impl<'a> SchedulingPass<'a> {
             None,
             |_| true,
             |pass, queued| {
-                let Some((holder, had_turn)) = pass.pools[queued.pool].holder else { return pass.serve(queued) };
-                if !had_turn && (queued.position == holder || !pass.leads_pool(queued.class, queued.position)) {
+                let Some((holder, is_served)) = pass.pools[queued.pool].holder else { return pass.serve(queued) };
+                if !is_served && (queued.position == holder || !pass.leads_pool(queued.class, queued.position)) {
                     pass.serve_holder(queued.pool);
                 }
                 if queued.position == holder { Next::SameClass } else { pass.serve(queued) }
@@ -148,7 +148,7 @@ impl<'a> SchedulingPass<'a> {
         &mut self,
         balances: Option<Rc<Balances>>,
         takes_part: fn(&PoolProgress<'_>) -> bool,
-        turn: impl Fn(&mut Self, Queued<'a>) -> Next,
+        visit: impl Fn(&mut Self, Queued<'a>) -> Next,
     ) {
         if self.placer.targets.is_empty() {
             return;
@@ -159,13 +159,13 @@ impl<'a> SchedulingPass<'a> {
         while !self.is_cut_short()
             && let Some(queued) = queues.next()
         {
-            if turn(self, queued) == Next::SameClass {
+            if visit(self, queued) == Next::SameClass {
                 queues.continue_class(queued, &self.ledger, &self.users);
             }
         }
     }
 
-    /// Gives the holder of a pool's reservation its turn. It loses the reservation unless it is still first.
+    /// Serves the holder of a pool's reservation. The holder loses the reservation unless it is still first.
     fn serve_holder(&mut self, pool: usize) {
         let PoolProgress { name, holder: Some((position, _)), .. } = self.pools[pool] else { return };
         let Some(entry) = self.context.state.queue_entry(name, position).filter(|_| !self.is_cut_short()) else {
@@ -178,7 +178,7 @@ impl<'a> SchedulingPass<'a> {
         }
     }
 
-    /// Takes a turn of the first round. In a long queue, most end before they look at the workload.
+    /// Serves a workload in the first round. In a long queue, most visits end before they look at the workload.
     fn serve(&mut self, queued: Queued<'a>) -> Next {
         let class = queued.class;
         let (entitled, unused) = self.entitled_gpus(queued.pool);
@@ -251,18 +251,18 @@ impl<'a> SchedulingPass<'a> {
         next
     }
 
-    /// Takes a turn with the workload's request, unless it is not ready or has got capacity already.
+    /// Calls `visit` with a workload's request, unless the workload is not ready or has got capacity already.
     pub(super) fn with_request(
         &mut self,
         queued: Queued<'a>,
-        turn: impl FnOnce(&mut Self, &PlacementRequest<'a>) -> Next,
+        visit: impl FnOnce(&mut Self, &PlacementRequest<'a>) -> Next,
     ) -> Next {
         let is_waiting = |entry: &&QueueEntry| !self.placed.contains(&entry.uid) && self.claims.of(entry.uid).is_none();
         let Some(entry) = self.entry(queued).filter(is_waiting) else { return Next::SameClass };
         match self.request(entry) {
             Ok(_) if self.is_cut_short() => Next::OtherClass,
             Ok(request) => {
-                let next = self.avoiding(&request, |pass| turn(pass, &request));
+                let next = self.avoiding(&request, |pass| visit(pass, &request));
                 if request.is_typical { next } else { Next::SameClass }
             }
             Err(WaitCause::Backoff { .. }) => Next::SameClass,
@@ -372,7 +372,7 @@ impl<'a> SchedulingPass<'a> {
     pub(super) fn remember_blocked(&mut self) {
         let blocked = self.pools.iter().filter(|pool| pool.is_blocked);
         self.next.blocked_pools = blocked.map(|pool| (pool.name.clone(), pool.blocked_since)).collect();
-        // The others may just not have had their turn.
+        // The others may just not have been visited.
         if self.is_cut_short() {
             let state = self.context.state;
             self.next.blocked_pools.extend(self.memory.blocked_pools.clone());

@@ -14,6 +14,8 @@ use protocol::resources::Span;
 use protocol::workload::Preemptible;
 
 use super::balances::behind_ms;
+use super::candidates::Place;
+use super::claims::Terms;
 use super::request::{ClassId, PlacementRequest};
 use super::reservations::ReservationAccess;
 use super::victims::{Scope, VictimSet};
@@ -21,10 +23,11 @@ use super::{PlanContext, SchedulingPass};
 use crate::commands::PreemptionBasis;
 use crate::level::Level;
 use crate::quota::ledger::NOTHING;
-use crate::state::QueueEntry;
 use crate::state::balances::Balances;
+use crate::state::recently_ended::SETTLING_MS;
 use crate::state::turns::TURN_MS;
 use crate::state::usage::needs;
+use crate::state::{Attempt, QueueEntry};
 
 /// The time between two decisions, in ms.
 const INTERVAL_MS: u64 = 10 * 60_000;
@@ -59,28 +62,42 @@ impl<'a> SchedulingPass<'a> {
     /// others would start on its nodes, only to be preempted for the next turn.
     pub(super) fn pass_on_turns(&mut self) {
         let PlanContext { state, now } = self.context;
-        for (uid, (pool, until)) in
-            self.memory.local.turns.iter().filter(|(_, (_, until))| *until > now.plus(INTERVAL_MS))
-        {
-            match state.workload_by_uid(*uid).filter(|gang| !gang.phase.is_terminal()) {
-                Some(gang) if gang.live_attempt().is_some() => {
-                    _ = self.next.local.turns.insert(*uid, (pool.clone(), *until))
+        let running = self.memory.local.turns.iter().filter(|(_, (_, until))| *until > now.plus(INTERVAL_MS));
+        for (uid, (pool, until)) in running {
+            let gang = state.workload_by_uid(*uid);
+            let stays = match gang.filter(|gang| !gang.phase.is_terminal()) {
+                Some(gang) => gang.live_attempt().is_some(),
+                None => {
+                    // The frame that shows the free nodes may follow the report of the end.
+                    let is_recent = |attempt: &&Attempt| attempt.ended_at.is_some_and(|at| at.plus(SETTLING_MS) > now);
+                    let recent = gang.and_then(|gang| gang.attempts.last()).filter(is_recent);
+                    self.pass_on(pool, Span(until.0 - now.0), recent).is_none() && recent.is_some()
                 }
-                Some(_) => {}
-                None => _ = self.pass_on(pool, Span(until.0 - now.0)),
+            };
+            if stays {
+                self.next.local.turns.insert(*uid, (pool.clone(), *until));
             }
         }
     }
 
-    fn pass_on(&mut self, pool: &PoolName, rest: Span) -> Option<()> {
-        let balances = Rc::clone(&self.balances);
-        let pool = self.pools.binary_search_by(|queue| queue.name.cmp(pool)).ok()?;
-        let applicant = self.applicant(pool).filter(|applicant| self.can_pay(&balances, applicant))?;
+    fn pass_on(&mut self, pool: &PoolName, rest: Span, recent: Option<&Attempt>) -> Option<()> {
+        let applicant = self.applicant(self.pool_index(pool)?)?;
+        (self.can_pay(&self.balances, &applicant) && !self.is_cut_short()).then_some(())?;
+        let access = self.access_of_turn(pool, &self.spared_pools(&applicant, &self.balances));
         let request = self.request(applicant.gang).ok()?;
-        let set = self.victims_of_turn(&request, &applicant, &balances, false)?;
-        self.claim(&request, &set, 0);
-        self.claims.amend(applicant.gang.uid, |claim| claim.turn = Some(rest));
-        Some(())
+        let request = PlacementRequest { access: access.clone(), backfill_access: access, ..request };
+        self.avoiding(&request, |pass| {
+            if let Ok(place) = pass.find_place(&request, request.admission.borrowing()) {
+                pass.bind(&request, Place { turn: Some(rest), bypassed: vec![], ..place });
+                return Some(());
+            }
+            let cluster = pass.placer.targets.index_of(&recent?.cluster)?;
+            pass.survey(cluster);
+            let scope = Scope { only_attempts: true, basis: PreemptionBasis::Turn, ..Scope::default() };
+            let set = pass.cheapest_victims(&request, &[cluster], Some(scope), &request.access, false).ok()?;
+            pass.claim(&request, &set, 0, Some(Terms { turn: Some(rest), bypassed: vec![] }));
+            Some(())
+        })
     }
 
     /// Makes room for the gangs that are due a turn, or earmarks nodes for them.
@@ -162,21 +179,15 @@ impl<'a> SchedulingPass<'a> {
     fn give_turn(&mut self, applicant: &Applicant<'a>) {
         let Ok(request) = self.request(applicant.gang) else { return };
         let balances = Rc::clone(&self.balances);
-        match self.victims_of_turn(&request, applicant, &balances, true) {
-            Some(set) if set.protected_until().is_none() => self.claim(&request, &set, 0),
+        match self.victims_of_turn(&request, applicant, &balances) {
+            Some(set) if set.protected_until().is_none() => self.claim(&request, &set, 0, None),
             found => self.earmark(request.workload, found),
         }
     }
 
-    fn victims_of_turn(
-        &mut self,
-        request: &PlacementRequest<'a>,
-        applicant: &Applicant<'a>,
-        balances: &Balances,
-        preempts: bool,
-    ) -> Option<VictimSet<'a>> {
-        let state = self.context.state;
-        let pool = &request.class.pool;
+    /// Returns the pools that are not far enough ahead of an applicant's pool to lose anything for its turn.
+    fn spared_pools(&self, applicant: &Applicant<'a>, balances: &Balances) -> BTreeSet<&'a PoolName> {
+        let pool = &applicant.gang.class.pool;
         let is_served = self
             .ledger
             .bound(pool, &applicant.resource)
@@ -184,13 +195,25 @@ impl<'a> SchedulingPass<'a> {
         let threshold =
             self.behind_ms(balances, applicant) - i128::from(if is_served { SERVED_LEAD_MS } else { LEAD_MS });
         let is_behind = |pool: &&PoolName| behind_ms(balances, &self.ledger, pool, &applicant.resource) > threshold;
-        let spared: BTreeSet<&PoolName> = state.indices.usage.keys().filter(is_behind).collect();
-        let kept = self.reservations.ids_of(|gang| spared.contains(&gang.pool) && gang.pool != request.class.pool);
-        let access = ReservationAccess::AllBut(kept);
+        self.context.state.indices.usage.keys().filter(is_behind).collect()
+    }
+
+    /// Returns the reserved nodes that a pool's turn may take: all but those of the other spared pools.
+    fn access_of_turn(&self, pool: &PoolName, spared: &BTreeSet<&PoolName>) -> ReservationAccess {
+        ReservationAccess::AllBut(self.reservations.ids_of(|gang| spared.contains(&gang.pool) && gang.pool != *pool))
+    }
+
+    fn victims_of_turn(
+        &mut self,
+        request: &PlacementRequest<'a>,
+        applicant: &Applicant<'a>,
+        balances: &Balances,
+    ) -> Option<VictimSet<'a>> {
+        let spared = self.spared_pools(applicant, balances);
+        let access = self.access_of_turn(&request.class.pool, &spared);
         let scope = Scope {
-            backfills: preempts,
-            other_pools: preempts,
-            only_attempts: !preempts,
+            backfills: true,
+            other_pools: true,
             basis: PreemptionBasis::Turn,
             spared: Some(&spared),
             ..Scope::default()
@@ -213,14 +236,14 @@ impl<'a> SchedulingPass<'a> {
         if let Some(earmark) = self.earmarks.all.get(&gang.uid) {
             return earmark.is_turn.then_some(earmark.until);
         }
-        let pool = self.pool_index(gang).filter(|_| state.level >= Level(8) && self.focus.is_some())?;
+        let pool = self.pool_index(&gang.class.pool).filter(|_| state.level >= Level(8) && self.focus.is_some())?;
         let applicant = self.applicant(pool).filter(|applicant| applicant.gang.uid == gang.uid)?;
         let request = self.request(gang).ok()?;
         let balances = self.next_balances();
         let time = |decision: u64| next_decision(now).plus(decision * INTERVAL_MS);
         let mut search = |decision: u64| {
             let later = balances.at(time(decision));
-            self.can_pay(&later, &applicant).then(|| self.victims_of_turn(&request, &applicant, &later, true))?
+            self.can_pay(&later, &applicant).then(|| self.victims_of_turn(&request, &applicant, &later))?
         };
         // A pool that waits only falls further behind, so the first decision that finds victims is bisected.
         let mut range = 0..EXPLAINED_DECISIONS;

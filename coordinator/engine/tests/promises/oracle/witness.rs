@@ -186,7 +186,10 @@ impl<'q, 'a> Search<'q, 'a> {
                             + self.demand.of(&Resource::Gpu)
             })
         };
-        let is_young = snapshot.now_ms < attempt.bound_at.0 + TURN_MS || workload.attempts.len() > 1;
+        let ran_ms = snapshot.now_ms - attempt.bound_at.0;
+        let would_lose_most = workload.spec.checkpoint_interval.is_none()
+            && workload.spec.expected_duration.is_some_and(|declared| (ran_ms..=2 * ran_ms).contains(&declared.0));
+        let is_young = ran_ms < TURN_MS || would_lose_most || workload.attempts.len() > 1;
         if is_young && !self.is_reserved() && holds.iter().filter(|(resource, _)| is_gpu(resource)).any(loses_more) {
             return false;
         }

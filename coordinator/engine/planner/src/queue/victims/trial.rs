@@ -44,7 +44,9 @@ impl<'t, 'a> Trial<'t, 'a> {
         shapes: &'t [GroupShape],
         access: &'t ReservationAccess,
     ) -> Self {
-        survey.outlook.set_marks(target.free_capacity.marks());
+        // Marks break ties between nodes. If open earmarks did, each plan would choose other nodes than the last.
+        let marks = target.free_capacity.marks().iter().map(|mark| mark.filter(|id| !access.is_open_earmark(*id)));
+        survey.outlook.set_marks(&Vec::from_iter(marks));
         let room = shapes.iter().map(|shape| {
             let models = shape.models().map(Some).chain((shape.each.gpu_milli == 0).then_some(None));
             models.map(|model| u128::from(fitting_members(&survey.outlook, access, shape, model))).sum()

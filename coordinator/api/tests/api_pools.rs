@@ -211,12 +211,14 @@ async fn delays_half_lives_and_disk_have_limits() {
     for (spec, remedy) in [
         (json!({"reclaimAfter": "24h 1s"}), "at most 1day"),
         (json!({"balanceHalfLife": "59s"}), "write 1m to"),
-        (json!({"balanceHalfLife": "367d"}), "write 1m to"),
+        (json!({"balanceHalfLife": "367d"}), "write 1m to 366d"),
         (json!({"resources": {"disk": {"reservation": "1Ti"}}}), "write only its limit"),
     ] {
         let message = post(spec).await.failure(422, "Invalid");
         assert!(message.contains(remedy), "{message}");
     }
+    let refused = post(json!({"resources": {"disk": {"limit": "much"}}})).await.body;
+    assert!(refused.contains("is not an amount of disk"), "{refused}");
     let made =
         post(json!({"reclaimAfter": "24h", "balanceHalfLife": "366d", "resources": {"disk": {"limit": "1Ti"}}})).await;
     assert_eq!(made.json()["status"]["resources"]["disk"]["limit"], "1024Gi", "{}", made.body);

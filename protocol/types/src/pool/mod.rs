@@ -137,7 +137,8 @@ impl Resource {
     pub fn parse(&self, text: &str) -> Result<u64, BadAmount> {
         match self {
             Resource::Cpu => text.parse().map(|Cpu(milli)| milli),
-            Resource::Memory | Resource::Disk => text.parse().map(|Memory(mib)| mib),
+            Resource::Memory => text.parse().map(|Memory(mib)| mib),
+            Resource::Disk => text.parse().map(|Memory(mib)| mib).map_err(|bad| BadAmount { of: "disk", ..bad }),
             Resource::Gpu | Resource::Model(_) => text.parse().map(|Gpus(milli)| milli),
         }
     }
@@ -549,8 +550,9 @@ impl PoolSpec {
             bad("spec.reclaimAfter".into(), format!("it is {delay}: write at most {MAX_RECLAIM_AFTER}"));
         }
         if let Some(time) = self.balance_half_life.filter(|time| !BALANCE_HALF_LIVES.contains(time)) {
-            let [shortest, longest] = [BALANCE_HALF_LIVES.start(), BALANCE_HALF_LIVES.end()];
-            bad("spec.balanceHalfLife".into(), format!("it is {time}: write {shortest} to {longest}"));
+            let shortest = BALANCE_HALF_LIVES.start();
+            let days = BALANCE_HALF_LIVES.end().0 / (24 * 60 * 60 * 1000);
+            bad("spec.balanceHalfLife".into(), format!("it is {time}: write {shortest} to {days}d"));
         }
         found
     }

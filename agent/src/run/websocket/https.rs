@@ -90,18 +90,9 @@ impl Https {
         let status = response.status();
         if status != StatusCode::SWITCHING_PROTOCOLS {
             let location = response.headers().get("location").and_then(|value| value.to_str().ok());
-            let redirect = location.map(|location| format!("it redirects to {location}, which agents don't follow"));
+            let location = location.map(str::to_owned);
             let body = response.chunk().await.ok().flatten().unwrap_or_default();
-            let of_api = serde_json::from_slice::<serde_json::Value>(&body).unwrap_or_default();
-            let message = match &redirect {
-                Some(redirect) => redirect,
-                // The route for agents needs no credential.
-                None if status == StatusCode::UNAUTHORIZED => {
-                    "an ingress asks for a sign-in, or passes on a prefix of the path"
-                }
-                None => of_api["message"].as_str().unwrap_or("it does not pass WebSockets to a coordinator"),
-            };
-            return Err(WebSocketError::Refused { status, message: message.chars().take(MAX_QUOTED).collect() });
+            return Err(WebSocketError::Refused { status, message: refusal(status, location.as_deref(), &body) });
         }
         let config = WebSocketConfig::default()
             .read_buffer_size(READ_BUFFER)
@@ -110,6 +101,20 @@ impl Https {
         Ok(WebSocketStream::from_raw_socket(response.upgrade().await.map_err(failed)?, Role::Client, Some(config))
             .await)
     }
+}
+
+/// Explains a response that is no WebSocket.
+fn refusal(status: StatusCode, location: Option<&str>, body: &[u8]) -> String {
+    let of_api = serde_json::from_slice::<serde_json::Value>(body).unwrap_or_default();
+    let message = match location {
+        Some(location) => &format!("it redirects to {location}, which agents don't follow"),
+        // The route for agents needs no credential.
+        None if status == StatusCode::UNAUTHORIZED => {
+            "an ingress asks for a sign-in, or passes on a prefix of the path"
+        }
+        None => of_api["message"].as_str().unwrap_or("it does not pass WebSockets to a coordinator"),
+    };
+    message.chars().take(MAX_QUOTED).collect()
 }
 
 /// Keeps the innermost cause. The outer ones are only layers of reqwest.
@@ -143,5 +148,20 @@ impl Trust for OnlyProxies {
             Some(system) => Ok(Some(system.clone())),
             None => Err(rustls::Error::General("no CA is trusted for the proxy: set SSL_CERT_FILE".into())),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusals_name_their_cause() {
+        let redirect = refusal(StatusCode::FOUND, Some("https://login.example"), b"");
+        assert!(redirect.starts_with("it redirects to https://login.example"), "{redirect}");
+        assert!(refusal(StatusCode::UNAUTHORIZED, None, br#"{"message": "no token"}"#).contains("asks for a sign-in"));
+        assert_eq!(refusal(StatusCode::TOO_MANY_REQUESTS, None, br#"{"message": "busy"}"#), "busy");
+        assert!(refusal(StatusCode::OK, None, b"<html>").contains("does not pass WebSockets"));
+        assert_eq!(refusal(StatusCode::FOUND, Some(&"x".repeat(9_000)), b"").len(), MAX_QUOTED);
     }
 }

@@ -75,6 +75,9 @@ pub struct ReplicaStatus {
     /// The last setup that each agent has reported to it. Agents before 0.3.0 report none.
     #[serde(skip)]
     pub agent_setups: Arc<BTreeMap<ClusterName, protocol::control::AgentSetup>>,
+    /// The work of its planner in all the terms in which it has led.
+    #[serde(skip)]
+    pub planning: crate::planner::PlanningTotals,
 }
 
 /// The release of a replica.

@@ -140,6 +140,8 @@ async fn metrics_show_state_and_requests() {
         "tidewater_raft_term 3",
         "tidewater_raft_applied_index 3",
         "tidewater_queue_length 1",
+        "tidewater_planner_duration_seconds_bucket{lane=\"review\",le=\"0.025\"} 0",
+        "tidewater_planner_missed_workloads_total 0",
         "tidewater_workloads{phase=\"Queued\"} 1",
         "tidewater_clusters{phase=\"Ready\"} 2",
         "tidewater_gpus{cluster=\"eu-1\",sku=\"H100\",state=\"sick\"} 2",

@@ -33,6 +33,7 @@ mod named_models;
 mod node_cordons;
 mod packing;
 mod plan_cache;
+mod plan_work;
 mod promises;
 mod quarantine;
 mod refusals;

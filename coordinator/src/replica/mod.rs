@@ -117,7 +117,7 @@ pub enum Output {
     Changed(Changes),
     /// Encode a snapshot on another thread and return it as [`Input::Encoded`].
     Encode(Box<Encoding>),
-    /// Make a plan on another thread and return it as [`Input::Planned`].
+    /// Make a plan or a review on another thread and return it as [`Input::Planned`]. One of each may run at once.
     Plan(Box<PlanRequest>),
 }
 
@@ -150,6 +150,8 @@ pub struct Settings {
     pub reclaim_after_ms: u64,
     /// The number of ended workloads that stay in memory, the latest ones. The others are archived.
     pub kept_ended: usize,
+    /// The largest [`size`](engine::plan::size) at which a plan is a full pass. Larger fleets are planned in two lanes.
+    pub small_fleet: usize,
     /// The limits on stored specifications.
     pub storage_limits: StorageLimits,
     /// The limit on the queued workloads of a user, for the runs of schedules. Submissions carry their own.
@@ -172,6 +174,7 @@ impl Settings {
             patience_ms: 2_000,
             reclaim_after_ms: RECLAIM_AFTER_MS,
             kept_ended: KEPT_ENDED,
+            small_fleet: engine::plan::SMALL_FLEET,
             storage_limits: StorageLimits::default(),
             max_queued: None,
             release: Release { version: env!("CARGO_PKG_VERSION").into(), level: Level::LATEST },
@@ -278,7 +281,8 @@ impl Replica {
         };
         settings.release.check(state.level)?;
         let id = settings.id;
-        let planner = Planner::new(settings.reclaim_after_ms, settings.kept_ended);
+        let planner =
+            Planner::new(settings.reclaim_after_ms, settings.kept_ended).with_small_fleet(settings.small_fleet);
         let sessions = Sessions::new(id).with_times(settings.lease_ms, settings.fence_speed);
         Ok(Self {
             status: ReplicaStatus {
@@ -298,6 +302,7 @@ impl Replica {
                 releases: [(id, settings.release.clone())].into(),
                 certificates: BTreeMap::new(),
                 agent_setups: Default::default(),
+                planning: Default::default(),
             },
             proposals: PendingProposals::new(id, settings.boot),
             settings,
@@ -459,10 +464,14 @@ impl Replica {
         }
     }
 
-    /// Requests the next plan. The commands of the last one must be applied, because a plan only sees
+    /// Requests the next review and the next plan. The commands of the last plan must be applied, because a plan only sees
     /// what is in the state.
     fn plan_if_due(&mut self, now: Now) {
         let is_ready = self.leading_term == Some(self.state.term) && self.planned.is_empty();
+        if is_ready && self.planner.may_review(&self.state, now.mono) {
+            let request = self.planner.request_review(&self.state, self.fleet.capacity(now.mono), now);
+            self.outputs.extend(request.map(|request| Output::Plan(Box::new(request))));
+        }
         if is_ready && self.planner.is_due(&self.state, now.mono) {
             let capacity = self.fleet.capacity(now.mono);
             let request = self.planner.request(&self.state, capacity, now);
@@ -480,6 +489,7 @@ impl Replica {
             self.planned.extend(planned(&command));
             self.propose_in_batch(now, command);
         }
+        self.status.planning = self.planner.totals();
     }
 
     /// Runs a read on the current state.

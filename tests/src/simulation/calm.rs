@@ -124,7 +124,7 @@ impl Simulation {
         let now = process.machine.clock.now(self.now_us);
         let Some(core) = process.core.as_mut() else { return };
         let too_large = core.view(now, |view| {
-            let is_idle = view.plan.is_some() && view.state.workloads().all(|w| w.live_attempt().is_none());
+            let is_idle = view.status.leads() && view.state.workloads().all(|w| w.live_attempt().is_none());
             let has_removed = self.switched_off.iter().all(|cluster| !view.state.clusters.contains_key(cluster));
             let mut queued = view.state.workloads().filter(|w| is_idle && has_removed && w.phase == Phase::Queued);
             let found = queued.find(|w| {

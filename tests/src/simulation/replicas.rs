@@ -92,6 +92,7 @@ impl ReplicaProcess {
                 min_batch: 2,
                 reclaim_after_ms: chosen.reclaim_after_ms,
                 kept_ended: chosen.kept_ended,
+                small_fleet: chosen.small_fleet,
                 lease_ms: chosen.lease_ms,
                 fence_speed: SPEED,
                 ..Settings::new(id, 0)
@@ -351,9 +352,11 @@ impl Simulation {
                 }
                 Output::Plan(request) => {
                     let level = self.replicas[replica].release().level;
+                    // The state often changes before the proposals of a review arrive.
+                    let usual = if request.is_review() { 300 * MS } else { 10 * MS };
                     match guarded(|| as_release(level, || request.run())) {
                         Ok(plan) => {
-                            let longest = if self.dice.disk.chance(20) { SECOND } else { 10 * MS };
+                            let longest = if self.dice.disk.chance(20) { SECOND } else { usual };
                             let at = self.now_us + self.dice.disk.between(0, longest);
                             let input = Input::Planned(Box::new(plan));
                             self.queue.add(at, SimulationEvent::Own { replica, life, input });

@@ -19,20 +19,24 @@ pub(crate) struct ReplicaSettings {
     pub chunk_bytes: usize,
     pub reclaim_after_ms: u64,
     pub kept_ended: usize,
+    pub small_fleet: usize,
     pub lease_ms: u64,
     pub limits: Limits,
 }
 
 impl ReplicaSettings {
     pub fn new(setup: &mut Random, hazards: Hazards) -> Self {
+        let snapshot_every = setup.between(10, 80);
         Self {
-            snapshot_every: setup.between(10, 80),
+            snapshot_every,
             keep_entries: setup.between(1, 30),
             // A small size, so that a state has many chunks.
             chunk_bytes: setup.between(300, 5_000) as usize,
             // Mostly short, because few jobs wait for seconds, and only those that do reclaim.
             reclaim_after_ms: setup.between(200, 4_000).pow(3) / 4_000_u64.pow(2),
             kept_ended: setup.between(0, 6) as usize,
+            // A third of the simulations plan in two lanes, as on a large fleet.
+            small_fleet: if snapshot_every.is_multiple_of(3) { 0 } else { engine::plan::SMALL_FLEET },
             lease_ms: LEASE_MS / SPEED,
             limits: limits(setup, hazards),
         }

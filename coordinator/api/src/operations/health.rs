@@ -125,6 +125,7 @@ mod tests {
             clock_ahead_ms: 0,
             newer_cluster: None,
             agent_setups: Default::default(),
+            planning: Default::default(),
             releases: Default::default(),
             certificates: Default::default(),
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use engine::plan::{self, PlanCache, PlanLimits};
+use engine::plan::{self, PlanCache};
 use engine::reasons::Waiting;
 use protocol::ids::Uid;
 
@@ -58,7 +58,7 @@ impl Reasons {
         let mut cache = std::mem::take(&mut *kept);
         let plan = move || {
             let View { state, capacity, memory, now, .. } = copy.view();
-            (plan::plan_again(state, capacity, (memory, &mut cache), now, PlanLimits::of(MAX_BINDINGS)).waiting, cache)
+            (plan::reasons(state, capacity, (memory, &mut cache), now, MAX_BINDINGS), cache)
         };
         let began = Instant::now();
         let Ok((waiting, cache)) = tokio::task::spawn_blocking(plan).await else { return };

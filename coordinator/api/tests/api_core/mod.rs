@@ -298,6 +298,7 @@ fn status(state: &State, switches: &Switches) -> ReplicaStatus {
         clock_ahead_ms: 0,
         newer_cluster: None,
         agent_setups: Default::default(),
+        planning: Default::default(),
         releases: Default::default(),
         certificates: switches.certificates.clone(),
     }

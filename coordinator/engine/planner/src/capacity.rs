@@ -35,6 +35,22 @@ impl Capacity {
         models.extend(nodes.filter_map(|node| node.sku.clone()));
         models
     }
+
+    /// Returns true if both differ at most in the activity of GPUs, and in the numbers and ages of their frames.
+    pub fn has_same_room_as(&self, other: &Self) -> bool {
+        let is_same = |(own, other): (&ClusterCapacity, &ClusterCapacity)| {
+            let has_same_rows = || {
+                own.nodes
+                    .iter()
+                    .zip(&other.nodes)
+                    .all(|(own, other)| own.is_same_kind_as(other) && own.has_as_much_free_as(other))
+            };
+            (own.fresh, own.nodes.len(), &own.nodes.facts) == (other.fresh, other.nodes.len(), &other.nodes.facts)
+                && (own.nodes.is_copy_of(&other.nodes) || has_same_rows())
+        };
+        self.clusters.keys().eq(other.clusters.keys())
+            && self.clusters.values().zip(other.clusters.values()).all(is_same)
+    }
 }
 
 /// The capacity of one cluster.
@@ -165,6 +181,19 @@ pub struct NodeCapacity {
 }
 
 impl NodeCapacity {
+    /// Returns true if both differ at most in what is free and in their activity.
+    pub(crate) fn is_same_kind_as(&self, other: &Self) -> bool {
+        let kind = |node: &Self| (node.state, node.sharing, node.total, node.max_pods);
+        kind(self) == kind(other)
+            && (&self.name, &self.sku, &self.zone, &self.traits, &self.domains)
+                == (&other.name, &other.sku, &other.zone, &other.traits, &other.domains)
+    }
+
+    pub(crate) fn has_as_much_free_as(&self, other: &Self) -> bool {
+        let usage = |node: &Self| (node.free, node.free_pods, node.ghosts, node.sick, node.foreign);
+        usage(self) == usage(other) && self.shares.iter().eq(&other.shares)
+    }
+
     /// Returns the taints that members must tolerate.
     pub fn taints(&self) -> &[Taint] {
         self.traits.as_ref().map_or(&[], |traits| &traits.taints)

@@ -10,7 +10,7 @@ use protocol::ids::{CommandNumber, UnixMs};
 use crate::capacity::Capacity;
 use crate::commands::Preemption;
 use crate::lifecycle::Phase;
-use crate::plan::{Plan, PlanCache, PlanLimits, PlannerMemory, make_plan};
+use crate::plan::{Plan, PlanCache, PlannerMemory};
 use crate::state::{State, Workload};
 
 /// More of them, which keep owed capacity from arriving. The oracle of the scheduling promises finds them.
@@ -23,36 +23,36 @@ pub const BUGS_ON_FULL_FLEETS: &[(&str, &str)] = &[
     ("limit-victims", "a gang preempts at most 256 attempts"),
 ];
 
-/// Plans with a bug.
+/// Plans with a bug. `make` plans without one.
 pub(crate) fn plan(
     bug: &str,
     state: &State,
     capacity: &Capacity,
     (memory, cache): (&PlannerMemory, &mut PlanCache),
     at: UnixMs,
-    limits: PlanLimits,
+    make: impl Fn(&State, &Capacity, &mut PlanCache) -> Plan,
 ) -> Plan {
     let mut state = state.clone();
     match bug {
         "count-inflight-never" => {
             let mut capacity = capacity.clone();
             capacity.clusters.values_mut().for_each(|cluster| cluster.watermark = CommandNumber(u64::MAX));
-            return make_plan(&state, &capacity, (memory, cache), at, limits);
+            return make(&state, &capacity, cache);
         }
         "quota-off-by-one" => state.pools = raise_limits(&state.pools),
         "bind-into-cordoned" => state.clusters.values_mut().for_each(|cluster| cluster.cordon = None),
         "reclaim-under-entitlement" => {
-            let mut plan = make_plan(&state, capacity, (memory, cache), at, limits);
+            let mut plan = make(&state, capacity, cache);
             let first = state.waiting().next().and_then(|key| state.workload(key)).map(|first| first.pool.clone());
             state.pools = prefer(&state.pools, first.as_ref());
-            let wrong = make_plan(&state, capacity, (memory, &mut PlanCache::default()), at, limits);
+            let wrong = make(&state, capacity, &mut PlanCache::default());
             plan.preemptions = wrong.preemptions;
             plan.memory.blocked_pools = wrong.memory.blocked_pools;
             return plan;
         }
         _ => {}
     }
-    let mut plan = make_plan(&state, capacity, (memory, cache), at, limits);
+    let mut plan = make(&state, capacity, cache);
     if bug == "reclaim-in-turn" {
         let is_recent = |ended_at: UnixMs| at.0 < ended_at.0 + memory.reclaim_after_ms;
         let mut attempts = state.workloads().flat_map(|workload| &workload.attempts);

@@ -21,6 +21,8 @@ pub struct Lags {
     pub report_ms: u64,
     /// From the start of a plan until its commands are applied.
     pub plan_ms: u64,
+    /// How long a review takes. `None` if each plan is a full pass.
+    pub review_ms: Option<u64>,
 }
 
 /// The behaviour of a job's processes.

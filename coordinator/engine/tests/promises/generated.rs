@@ -110,7 +110,7 @@ fn history() -> impl Strategy<Value = History> {
         [pool(), pool(), pool(), pool()],
         prop::option::of(select(&[100, 8][..])),
         select(&[1_000, 3_000, 6_000][..]),
-        lags.prop_map(|(frame_ms, report_ms, plan_ms)| Lags { frame_ms, report_ms, plan_ms }),
+        lags.prop_map(|(frame_ms, report_ms, plan_ms)| Lags { frame_ms, report_ms, plan_ms, review_ms: None }),
         any::<bool>(),
         prop::collection::vec((event, select(&[0, 1, 5, 12, 30, 70][..])), 1..36),
         prop::bool::weighted(0.2),
@@ -233,6 +233,13 @@ proptest! {
     #[test]
     fn busy_fleets_keep_the_promises(history in history()) {
         let world = history.run();
+        prop_assert!(world.violation.is_none(), "\n{}\n", world.story());
+    }
+
+    #[test]
+    fn two_lanes_keep_the_promises(history in history(), review_ms in select(&[0, 100, 500][..])) {
+        let world = History { lags: Lags { review_ms: Some(review_ms), ..history.lags }, ..history }.run();
+        prop_assert_eq!(world.missed, 0, "only a full pass found a job that fits\n{}\n", world.story());
         prop_assert!(world.violation.is_none(), "\n{}\n", world.story());
     }
 }

@@ -1,7 +1,7 @@
 //! Whatever happens between a preemption and the end of its victims, the capacity reaches the gang.
 
 use super::cases::{DELAY_MS, OWED_MS, reserved_for_a};
-use super::world::{LAGS, World};
+use super::world::{LAGS, TWO_LANES, World};
 
 #[test]
 fn moved_jobs_keep_their_destinations() {
@@ -114,8 +114,8 @@ fn gpu_job_is_no_backfill_for_cpu_jobs() {
 
 #[test]
 fn backfill_by_estimate_does_not_outlast_the_reclaim_delay() {
-    for terms in ["", "firm"] {
-        let mut world = reserved_for_a(2, LAGS[0]);
+    for (terms, lags) in [("", LAGS[0]), ("firm", LAGS[0]), ("", TWO_LANES), ("firm", TWO_LANES)] {
+        let mut world = reserved_for_a(2, lags);
         world.start_on(0, "borrower", "pool=b w=1x8xH100 lasts=900000");
         world.run(1_000);
         world.submit("gang", "pool=a w=2x8");

@@ -9,12 +9,14 @@ mod fair_share;
 mod forecasts;
 mod generated;
 mod handover;
+mod lanes;
 mod moves;
 mod oracle;
 #[cfg(feature = "planted")]
 mod planted;
 mod recovery;
 mod reservations;
+mod reviewer;
 mod sizes;
 mod story;
 mod turns;

@@ -91,8 +91,8 @@ fn moved_job_takes_the_place_of_a_victim_for_quota() {
 }
 
 #[test]
-fn moves_reclaim_quota_in_another_window() {
-    let mut world = World::new(&["2xH100", "3001xcpu 1xL4"], DELAY_MS, Lags::default());
+fn moves_reclaim_quota_in_another_cluster() {
+    let mut world = World::new(&["2xH100", "1xL4"], DELAY_MS, Lags::default());
     world.pool("team", "gpu=10/10/1");
     for (pool, settings) in [("a", "gpu=8"), ("b", "gpu=2"), ("c", "")] {
         world.pool(pool, &format!("{settings} parent=team"));
@@ -138,8 +138,8 @@ fn grace_period_of_borrowers_counts_as_loss_of_moved_jobs() {
 }
 
 #[test]
-fn jobs_move_in_clusters_beyond_the_first_window() {
-    let mut world = World::new(&["3001xcpu", "2xH100"], DELAY_MS, Lags::default());
+fn jobs_move_in_any_cluster() {
+    let mut world = World::new(&["1xcpu", "2xH100"], DELAY_MS, Lags::default());
     world.pool("a", "");
     for (name, gpus) in [("small0", 1), ("filler", 7), ("small1", 1)] {
         world.submit(name, &format!("pool=a w=1x{gpus} saves=1000"));

@@ -1,4 +1,4 @@
-//! The promises hold at sizes above the limits on a plan's work.
+//! The promises hold on large fleets, with many pools, gangs and victims.
 
 use super::agent::Lags;
 use super::cases::{DELAY_MS, OWED_MS, gang_against_small_borrowers, owner_behind_blocked_jobs, reserved_for_a};
@@ -32,6 +32,16 @@ fn a_hundred_pools_reclaim_at_once() {
     world.run(OWED_MS);
     world.assert_running("gang", 100);
     assert_eq!(world.victims, 100);
+}
+
+#[test]
+fn more_earmarks_than_marks_keep_their_promise() {
+    let mut world = one_gang_per_pool(300, DELAY_MS);
+    world.pool("b", "minrun=8000");
+    world.run(DELAY_MS + 1_000);
+    assert_eq!(world.memory.local.earmarks.len(), 300);
+    world.run(OWED_MS);
+    world.assert_running("gang", 300);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use engine::ahead::{Forecast, forecast};
 use engine::capacity::{Capacity, NodeCapacity};
 use engine::commands::{Binding, Command, Expect};
-use engine::plan::{PlanCache, PlanLimits, PlannerMemory, explain, plan_again, plan_on};
+use engine::plan::{PlanCache, PlanLimits, PlannerMemory, explain, place, plan_again, plan_on};
 use engine::reasons::{Decision, Explanation, Waiting};
 use engine::state::Workload;
 use engine::{Level, State};
@@ -15,12 +15,13 @@ use protocol::resources::{Cpu, Memory, Span};
 
 use super::agent::{Agent, Lags, Program};
 use super::oracle::{Node, Oracle, Violation};
+use super::reviewer::Reviewer;
 use crate::support::{cluster, info, key, node, price, resources, script, uid};
 
 const TICK_MS: u64 = 100;
 /// The coordinator's time between plans while nothing changes, and its limit on the bindings of one plan.
 const IDLE_MS: u64 = 1_000;
-const MAX_BINDINGS: usize = 2_048;
+pub const MAX_BINDINGS: usize = 2_048;
 /// The time after a change in which [`World::run_long`] skips nothing.
 const SETTLING_MS: u64 = 8_000;
 /// The number of events that a failure shows.
@@ -28,10 +29,13 @@ const STORY_LINES: usize = 400;
 
 /// Frames that arrive with, after and before the reports.
 pub const LAGS: [Lags; 3] = [
-    Lags { frame_ms: 0, report_ms: 0, plan_ms: 0 },
-    Lags { frame_ms: 400, report_ms: 0, plan_ms: 100 },
-    Lags { frame_ms: 0, report_ms: 400, plan_ms: 100 },
+    Lags { frame_ms: 0, report_ms: 0, plan_ms: 0, review_ms: None },
+    Lags { frame_ms: 400, report_ms: 0, plan_ms: 100, review_ms: None },
+    Lags { frame_ms: 0, report_ms: 400, plan_ms: 100, review_ms: None },
 ];
+
+/// Two lanes, with reviews that take two ticks.
+pub const TWO_LANES: Lags = Lags { frame_ms: 0, report_ms: 0, plan_ms: 0, review_ms: Some(200) };
 
 pub struct World {
     pub state: State,
@@ -41,6 +45,10 @@ pub struct World {
     pub violation: Option<Violation>,
     /// The number of attempts that were preempted or shrunk.
     pub victims: usize,
+    /// The number of proposed claims that no longer held.
+    pub rejected: u64,
+    /// The number of jobs that only a review found to fit.
+    pub missed: u64,
     /// When each job was first bound.
     pub started_ms: BTreeMap<Uid, u64>,
 
@@ -49,6 +57,7 @@ pub struct World {
     capacity: Capacity,
     pub memory: PlannerMemory,
     cache: PlanCache,
+    reviewer: Reviewer,
     lags: Lags,
     planned_ms: u64,
     /// The commands of the last plan, until they are applied.
@@ -93,6 +102,8 @@ impl World {
             oracle: Oracle::new(fleet, reclaim_after_ms),
             violation: None,
             victims: 0,
+            rejected: 0,
+            missed: 0,
             started_ms: BTreeMap::new(),
 
             agents,
@@ -100,6 +111,7 @@ impl World {
             capacity: Capacity::default(),
             memory: PlannerMemory::new(reclaim_after_ms),
             cache: PlanCache::default(),
+            reviewer: Reviewer::default(),
             lags,
             planned_ms: 0,
             proposed: None,
@@ -250,7 +262,8 @@ impl World {
             let exit = attempt.stopping.as_ref().map(|stop| stop.at.plus(program.exits_ms));
             exit.into_iter().chain(program.runs_ms.map(|ms| attempt.bound_at.plus(ms))).min()
         };
-        self.state.workloads().filter_map(of_workload).chain(self.memory.next_plan()).map(|at| at.0).min()
+        let asked = self.memory.next_plan().into_iter().chain(self.reviewer.next_event(self.now_ms));
+        self.state.workloads().filter_map(of_workload).chain(asked).map(|at| at.0).min()
     }
 
     /// Returns a pool's balance of GPUs in GPU-hours, as `pools` shows it.
@@ -307,6 +320,11 @@ impl World {
         assert_eq!(self.running(prefix), count, "running jobs named {prefix}*\n{}", self.story());
     }
 
+    /// Returns true if the running review will propose a claim.
+    pub fn expects_claims(&self) -> bool {
+        self.reviewer.expects_claims()
+    }
+
     /// Returns the explanations of a plan that is made now.
     pub fn waiting(&self) -> BTreeMap<Uid, Waiting> {
         plan_on(&self.state, &self.capacity, &self.memory, UnixMs(self.now_ms), MAX_BINDINGS).waiting
@@ -352,6 +370,9 @@ impl World {
     }
 
     fn plan_and_apply(&mut self) {
+        if let Some(took_ms) = self.lags.review_ms.filter(|_| self.proposed.is_none()) {
+            self.reviewer.begin_if_due(&self.state, &self.capacity, &self.memory, self.now_ms, took_ms);
+        }
         if self.proposed.is_none() && self.is_plan_due() {
             self.plan();
         }
@@ -366,13 +387,27 @@ impl World {
 
     fn is_plan_due(&self) -> bool {
         let is_requested = self.memory.next_plan().is_some_and(|at| at.0 <= self.now_ms);
-        is_requested || self.has_changed || self.now_ms >= self.planned_ms + IDLE_MS
+        is_requested
+            || self.reviewer.has_finished(self.now_ms)
+            || self.has_changed
+            || self.now_ms >= self.planned_ms + IDLE_MS
     }
 
     fn plan(&mut self) {
         let limits = PlanLimits { bindings: MAX_BINDINGS, explained: 0 };
-        let plan =
-            plan_again(&self.state, &self.capacity, (&self.memory, &mut self.cache), UnixMs(self.now_ms), limits);
+        let before = (&self.memory, &mut self.cache);
+        let now = UnixMs(self.now_ms);
+        let plan = match self.lags.review_ms {
+            Some(_) => {
+                place(&self.state, &self.capacity, before, self.reviewer.take(self.now_ms).as_ref(), now, MAX_BINDINGS)
+            }
+            None => plan_again(&self.state, &self.capacity, before, now, limits),
+        };
+        self.missed += plan.verdicts.missed;
+        self.rejected += plan.verdicts.rejected;
+        if plan.verdicts.rejected > 0 {
+            self.tell(format!("{} proposals are rejected", plan.verdicts.rejected));
+        }
         let bindings = plan.bindings.into_iter().map(Box::new).map(Command::Bind);
         let preemptions = plan.preemptions.into_iter().map(Box::new).map(Command::Preempt);
         let growths = plan.growths.into_iter().map(Box::new).map(Command::Grow);

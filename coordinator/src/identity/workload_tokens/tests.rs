@@ -200,6 +200,7 @@ fn core(mut state: State, now: Arc<Mutex<UnixMs>>) -> Handle {
                 clock_ahead_ms: 0,
                 newer_cluster: None,
                 agent_setups: Default::default(),
+                planning: Default::default(),
                 releases: Default::default(),
                 certificates: Default::default(),
             };

@@ -1,7 +1,7 @@
 //! `/metrics` (`docs/reference/metrics.md`).
 //!
-//! Every replica reports its own view (`replica`), its requests (`http`) and the events that it counted while it led
-//! (`events`). Only the leader reports the gauges of `pools` and `clusters`, so sums over replicas are right. The
+//! Every replica reports its own view (`replica`), its requests (`http`), and the `events` and the work of its `planner`
+//! while it led. Only the leader reports the gauges of `pools` and `clusters`, so sums over replicas are right. The
 //! core's thread only makes a shallow copy of its state for a scrape, and no plan is made.
 
 mod clusters;
@@ -9,6 +9,7 @@ mod events;
 mod exposition;
 mod http;
 mod names;
+mod planner;
 mod pools;
 mod replica;
 
@@ -121,6 +122,7 @@ async fn respond(api: Api, scrape: Scrape) -> Result<Response, ApiError> {
     let warnings = crate::operations::upkeep::read(&anonymous).await?;
     let write = move |view: &View<'_>| {
         let mut text = replica::gauges(view, &warnings).to_string();
+        text += &planner::PlannerMetrics(&view.status.planning).to_string();
         text += &collector.collect(view, anonymous.handle().event_counts(), scrape);
         anonymous.metrics().encode(&mut text).map(|()| scrape.format.finish(text))
     };

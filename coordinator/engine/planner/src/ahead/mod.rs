@@ -35,6 +35,8 @@ pub use whatif::whatif;
 
 /// The most waiting workloads times plans: about two seconds of work.
 const MAX_WORK: usize = 1_000_000;
+/// The number of a plan's steps that count like one waiting workload.
+const STEPS_PER_WORKLOAD: usize = 8;
 /// The most plans, however short the queues are.
 const MAX_PLANS: usize = 5_000;
 /// The most bindings of one plan.
@@ -109,6 +111,7 @@ impl Projection {
                 self.now,
                 PlanLimits { bindings: MAX_BINDINGS, explained: 0 },
             );
+            self.work += plan.work.steps() as usize / STEPS_PER_WORKLOAD;
             self.memory = plan.memory;
             let mut changed = self.memory.next_plan().is_some_and(|at| at <= self.now);
             for (key, uid) in plan.timeouts {

@@ -6,9 +6,9 @@ use protocol::resources::Span;
 
 use super::{Arrivals, Inventory, Offer, PossibleFleet};
 use crate::capacity::Capacity;
-use crate::plan::{PlanCache, PlannerMemory};
-use crate::queue::SchedulingPass;
+use crate::plan::PlannerMemory;
 use crate::queue::scale_up::Prospect;
+use crate::queue::scale_up::ScaleSearch;
 use crate::state::{ScaleUp, State, Workload};
 
 /// The most node groups whose obstacles are named.
@@ -39,7 +39,7 @@ pub(crate) fn describe(
     if let Some(own) = inventory.arrivals.iter().find(|arrivals| arrivals.workload.uid == workload.uid) {
         return vec![progress(own, now)];
     }
-    let pass = SchedulingPass::new(state, &fleet.capacity, memory, PlanCache::default(), now);
+    let pass = ScaleSearch::new(state, &fleet.capacity, memory, now);
     let mut parts = match pass.plan_scale_ups(&fleet, Some(workload.uid)).prospect {
         Some(Prospect::Requests(scale_up)) => vec![format!("it is about to request {}", demands(&scale_up))],
         Some(Prospect::Shares(cluster)) => vec![format!("it fits on nodes that are on their way to {cluster}")],
@@ -82,7 +82,7 @@ fn obstacles(
     now: UnixMs,
 ) -> Vec<String> {
     let fleet = PossibleFleet::unbounded(state, capacity, &workload.spec);
-    let mut pass = SchedulingPass::new(state, &fleet.capacity, memory, PlanCache::default(), now);
+    let mut pass = ScaleSearch::new(state, &fleet.capacity, memory, now);
     let needed = pass.needed_growth(&fleet, workload).into_iter().map(|(stock, count)| {
         let stock = &inventory.stocks[stock];
         let obstacle =

@@ -16,8 +16,8 @@ use protocol::ids::{LogIndex, Uid, UnixMs};
 use crate::capacity::Capacity;
 use crate::commands::{Binding, Command, Scale, ScaleStep};
 use crate::level::Level;
-use crate::plan::{PlanCache, PlannerMemory};
-use crate::queue::SchedulingPass;
+use crate::plan::PlannerMemory;
+use crate::queue::scale_up::ScaleSearch;
 use crate::state::{ScaleUp, State, Workload};
 
 pub(crate) use explain::describe;
@@ -71,7 +71,7 @@ pub(crate) fn plan(
     if !awaits_frames(&after, capacity, memory, now) {
         let fleet = PossibleFleet::new(&after, capacity, Offer::Allowed, now);
         if fleet.has_new_nodes() || !after.scale_ups.open.is_empty() {
-            let pass = SchedulingPass::new(&after, &fleet.capacity, memory, PlanCache::default(), now);
+            let pass = ScaleSearch::new(&after, &fleet.capacity, memory, now);
             changes.extend(pass.plan_scale_ups(&fleet, None).changes);
         }
     }
@@ -94,7 +94,8 @@ fn awaits_frames(state: &State, capacity: &Capacity, memory: &mut PlannerMemory,
     let is_complete = state.clusters.iter().all(|(name, cluster)| cluster.lost_since.is_some() || is_known(name));
     let since = &mut memory.local.lacks_frames_since;
     *since = (!is_complete).then(|| since.unwrap_or(now));
-    since.is_some_and(|since| now < since.plus(FRAME_PATIENCE_MS))
+    let until = since.map(|since| since.plus(FRAME_PATIENCE_MS)).filter(|until| now < *until);
+    until.inspect(|until| memory.plan_again_at(*until)).is_some()
 }
 
 fn apply(state: &mut State, command: &Command, now: UnixMs) {
@@ -137,7 +138,7 @@ pub(crate) fn placeable(state: &State, capacity: &Capacity, workloads: &[&Worklo
         }
         let fleet = PossibleFleet::new(state, capacity, offer, now);
         let memory = PlannerMemory::default();
-        let mut pass = SchedulingPass::new(state, &fleet.capacity, &memory, PlanCache::default(), now);
+        let mut pass = ScaleSearch::new(state, &fleet.capacity, &memory, now);
         found.extend(own.into_iter().filter(|workload| pass.could_ever_hold(workload)).map(|workload| workload.uid));
     }
     found

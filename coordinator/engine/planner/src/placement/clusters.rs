@@ -172,6 +172,11 @@ impl<'a> TargetCluster<'a> {
         &self.summary.levels
     }
 
+    /// Returns the number of nodes whose free capacity was not in the cache.
+    pub(crate) fn updated_nodes(&self) -> usize {
+        self.summary.updated_nodes
+    }
+
     /// Returns all free capacity before anything is placed.
     pub(crate) fn initially_free(&self) -> &Amounts {
         &self.summary.free

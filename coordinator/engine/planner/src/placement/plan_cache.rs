@@ -25,6 +25,8 @@ use super::topology::NetworkLevels;
 use super::waste::WasteModel;
 use crate::capacity::{NodeCapacity, Nodes};
 use crate::closed_nodes::ClosedNodes;
+use crate::queue::occupants::Occupants;
+use crate::queue::queued_demand::QueuedDemand;
 
 /// Results of a plan that the next one reuses. It saves time, and changes no decision except through
 /// the age of a large fleet's waste model (`placer`).
@@ -34,6 +36,8 @@ pub struct PlanCache {
     /// The model by which the clusters' rankings were made.
     pub(super) waste_model: Option<WasteModel>,
     pub(crate) closed_nodes: ClosedNodes,
+    pub(crate) queued: Arc<QueuedDemand>,
+    pub(crate) occupants: Occupants,
 }
 
 impl PlanCache {
@@ -75,6 +79,8 @@ pub(super) struct ClusterSummary {
     pub(super) levels: NetworkLevels,
     /// All free capacity, before this plan's bindings.
     pub(super) free: Amounts,
+    /// The number of nodes that this plan has computed anew.
+    pub(super) updated_nodes: usize,
     free_or_used: OnceLock<Amounts>,
     empty: Option<FreeCapacity>,
     healthy: Option<FreeCapacity>,
@@ -97,6 +103,7 @@ impl ClusterSummary {
                 profiles,
                 levels: NetworkLevels::of(nodes),
                 free,
+                updated_nodes: nodes.len(),
                 free_or_used,
                 empty,
                 healthy,
@@ -132,6 +139,7 @@ impl ClusterSummary {
         }
         changed.sort_unstable();
         changed.dedup();
+        summary.updated_nodes = changed.len();
         for &row in &changed {
             let node = &there[row as usize];
             free_capacity.replace(row, unassigned(node, &summary.in_flight).filter(|_| is_open), activity(node));
@@ -223,16 +231,10 @@ fn changed_rows(before: &Nodes, now: &Nodes) -> Option<Vec<u32>> {
         return Some(changed);
     }
     for (row, (before, now)) in (0u32..).zip(before.iter().zip(now)) {
-        let kind = |node: &NodeCapacity| (node.state, node.sharing, node.total, node.max_pods);
-        if kind(before) != kind(now)
-            || (&before.name, &before.sku, &before.zone, &before.traits, &before.domains)
-                != (&now.name, &now.sku, &now.zone, &now.traits, &now.domains)
-        {
+        if !before.is_same_kind_as(now) {
             return None;
         }
-        let usage =
-            |node: &NodeCapacity| (node.free, node.free_pods, node.ghosts, node.sick, node.foreign, activity(node));
-        if usage(before) != usage(now) || !before.shares.iter().eq(&now.shares) {
+        if !before.has_as_much_free_as(now) || activity(before) != activity(now) {
             changed.push(row);
         }
     }

@@ -9,11 +9,10 @@ use crate::autoscaling;
 use crate::capacity::Capacity;
 use crate::commands::forget::is_abandoned;
 use crate::lifecycle::Phase;
-use crate::placement::plan_cache::PlanCache;
 use crate::plan::cures::{consolidation, cures};
 use crate::plan::stops::{awaited_victims, time_left};
 use crate::plan::warnings::{permanent_obstacles, unnamed_models};
-use crate::queue::SchedulingPass;
+use crate::queue::passes;
 use crate::state::planner_memory::PlannerMemory;
 use crate::state::reasons::{
     AwaitedEnd, Basis, Explanation, Grouped, Obstacle, QuotaBound, ReservationHolder, Reserved, WaitCause, WaitRule,
@@ -111,7 +110,7 @@ fn waiting(
     workload: &Workload,
 ) -> Option<Waiting> {
     let capacity = crate::closed_nodes::usable(state, capacity, at);
-    let told = SchedulingPass::new(state, &capacity, memory, PlanCache::default(), at).explain(workload)?;
+    let told = passes::explain(state, (&capacity, memory), at, workload)?;
     let can_grow = autoscaling::is_configured(state);
     if can_grow
         && told.cause == WaitCause::Impossible

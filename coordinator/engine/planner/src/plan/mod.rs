@@ -9,6 +9,7 @@ mod drains;
 mod explain;
 mod gangs;
 mod idle;
+mod lanes;
 mod overview;
 mod pools;
 mod schedules;
@@ -24,16 +25,18 @@ use protocol::ids::{Uid, UnixMs, WorkloadKey};
 use crate::autoscaling;
 use crate::capacity::Capacity;
 use crate::commands::{Binding, DrainEnd, GrantCredit, Growth, IdleEnd, Preemption, Scale, Tick};
-use crate::queue::{PassOutcome, SchedulingPass};
+use crate::queue::passes::{self, Pass, PassOutcome};
 use crate::state::State;
 use crate::state::reasons::{WaitCause, Waiting};
 
 pub use crate::capacity::{FRESH_MS, IDLE_AFTER_MS, IDLE_PERCENT};
 pub use crate::placement::plan_cache::PlanCache;
 pub use crate::queue::backlog::{Backlog, QueueReason, QueuedGroup};
+pub use crate::queue::proposals::Proposals;
 pub use crate::state::planner_memory::{PlannerMemory, RECLAIM_AFTER_MS};
 pub use explain::{explain, explain_workload};
 pub use gangs::{GangAnswer, GangQuestion, gangs, gangs_within, unknown_level};
+pub use lanes::{SMALL_FLEET, Verdicts, Work, place, reasons, review, size};
 pub use overview::{Allocation, Overview, overview};
 pub use pools::{PoolSummary, pools};
 pub use schedules::describe_schedule;
@@ -81,6 +84,10 @@ pub struct Plan {
     pub memory: PlannerMemory,
     /// Why other workloads wait: the first [`EXPLAINED`] of the queues. Empty if it has the most bindings.
     pub waiting: BTreeMap<Uid, Waiting>,
+    /// The steps that the plan took. Unlike its decisions, they depend on the cache.
+    pub work: Work,
+    /// The fate of the proposals that it got.
+    pub verdicts: Verdicts,
 }
 
 /// Plans at most `limit` bindings, and leaves the rest to the next plan. It has no memory, so it
@@ -132,53 +139,54 @@ pub fn plan_again(
     at: UnixMs,
     limits: PlanLimits,
 ) -> Plan {
-    #[cfg(feature = "planted")]
-    if let Some(bug) = protocol::planted::selected() {
-        return crate::planted::plan(bug, state, capacity, (memory, cache), at, limits);
-    }
-    make_plan(state, capacity, (memory, cache), at, limits)
+    plan_with(Pass::Full, state, capacity, (memory, cache), at, limits)
 }
 
-pub(crate) fn make_plan(
+fn plan_with(
+    pass: Pass<'_>,
     state: &State,
     capacity: &Capacity,
     (memory, cache): (&PlannerMemory, &mut PlanCache),
     at: UnixMs,
     limits: PlanLimits,
 ) -> Plan {
+    let make = |state: &State, capacity: &Capacity, cache: &mut PlanCache| {
+        make_plan(state, capacity, (memory, cache), (pass, limits), at).plan
+    };
+    #[cfg(feature = "planted")]
+    if let Some(bug) = protocol::planted::selected() {
+        return crate::planted::plan(bug, state, capacity, (memory, cache), at, make);
+    }
+    make(state, capacity, cache)
+}
+
+fn make_plan(
+    state: &State,
+    capacity: &Capacity,
+    (memory, cache): (&PlannerMemory, &mut PlanCache),
+    (pass, limits): (Pass<'_>, PlanLimits),
+    at: UnixMs,
+) -> PassOutcome {
     let mut closed_nodes = std::mem::take(&mut cache.closed_nodes);
     let usable = closed_nodes.usable(state, capacity, at);
-    let mut pass = SchedulingPass::new(state, &usable, memory, std::mem::take(cache), at);
-    pass.run(limits.bindings);
-    let balances = pass.next_balances();
-    let growths = pass.grow();
-    let is_complete = !pass.is_cut_short();
-    let mut waiting = pass.explain_queues(limits.explained);
-    let PassOutcome { bindings, preemptions, memory: mut next, cache: kept } = pass.finish();
-    *cache = kept;
+    let mut outcome = passes::run(state, &usable, (memory, cache), (pass, limits), at);
     cache.closed_nodes = closed_nodes;
     let now = state.now.max(at);
-    let (idle, idle_since) = idle::idle_attempts(state, capacity, &memory.idle_since, now);
-    next.balances = balances;
-    next.idle_since = idle_since;
-    let scalings = if is_complete { autoscaling::plan(state, &usable, &bindings, &mut next, now) } else { vec![] };
-    count_on_growth(state, &usable, &mut waiting, now);
-    Plan {
-        scalings,
-        bindings,
-        preemptions,
-        growths,
-        credit_grants: expired_grants(state, now),
-        idle,
-        drains: drains::drained_attempts(state),
-        // Once a second is enough, and it takes a look at every user.
-        reviews_budgets: now.0 / 1000 != memory.at.0 / 1000 && state.needs_budget_review(now),
-        ticks: schedules::due_ticks(state, now),
-        expirations: state.overdue(now).take(EXPIRATIONS).map(|(key, uid)| (key.clone(), uid)).collect(),
-        timeouts: state.out_of_time(now).take(TIMEOUTS).map(|workload| (workload.key.clone(), workload.uid)).collect(),
-        memory: next,
-        waiting,
+    let plan = &mut outcome.plan;
+    if outcome.is_complete && matches!(pass, Pass::Full) {
+        plan.scalings = autoscaling::plan(state, &usable, &plan.bindings, &mut plan.memory, now);
     }
+    count_on_growth(state, &usable, &mut plan.waiting, now);
+    (plan.idle, plan.memory.idle_since) = idle::idle_attempts(state, capacity, &memory.idle_since, now);
+    plan.credit_grants = expired_grants(state, now);
+    plan.drains = drains::drained_attempts(state);
+    // Once a second is enough, and it takes a look at every user.
+    plan.reviews_budgets = now.0 / 1000 != memory.at.0 / 1000 && state.needs_budget_review(now);
+    plan.ticks = schedules::due_ticks(state, now);
+    plan.expirations = state.overdue(now).take(EXPIRATIONS).map(|(key, uid)| (key.clone(), uid)).collect();
+    plan.timeouts =
+        state.out_of_time(now).take(TIMEOUTS).map(|workload| (workload.key.clone(), workload.uid)).collect();
+    outcome
 }
 
 fn expired_grants(state: &State, now: UnixMs) -> Vec<GrantCredit> {

@@ -6,11 +6,11 @@ use protocol::ids::{ClusterName, NodeName, PoolName, UnixMs};
 use protocol::pool::{Amounts, Resource};
 
 use super::pools::{PoolSummary, gpus_on, pools};
-use super::{Backlog, PlanCache, PlannerMemory};
+use super::{Backlog, PlannerMemory};
 use crate::activity::{candidate_nodes, is_idle_on};
 use crate::autoscaling::{self, Offer, PossibleFleet};
 use crate::capacity::{Capacity, ClusterCapacity};
-use crate::queue::SchedulingPass;
+use crate::queue::backlog::Backlogs;
 use crate::state::State;
 use crate::state::usage::holds;
 
@@ -43,7 +43,7 @@ pub fn overview(state: &State, capacity: &Capacity, at: UnixMs) -> Overview {
     // A gang for which nodes could be added is not unplaceable.
     let grown = autoscaling::is_configured(state).then(|| PossibleFleet::new(state, &usable, Offer::Declared, at));
     let possible = grown.as_ref().map_or(&*usable, |fleet| &fleet.capacity);
-    let backlogs = SchedulingPass::new(state, possible, &memory, PlanCache::default(), at).backlogs(entitled);
+    let backlogs = Backlogs::new(state, possible, &memory, at).summarise(entitled);
     let is_connected = |name| state.clusters.get(name).is_some_and(|cluster| cluster.lost_since.is_none());
     let frames = capacity.clusters.iter().filter(|(name, _)| is_connected(*name));
     let allocations = frames.map(|(name, frame)| (name.clone(), allocations(state, name, frame, at))).collect();

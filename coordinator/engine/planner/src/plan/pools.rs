@@ -1,6 +1,7 @@
 //! The entitlement, usage, demand and idle GPUs of each pool.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use protocol::ids::{NodeName, PoolName, UnixMs};
 use protocol::pool::{Amounts, Resource};
@@ -42,7 +43,7 @@ pub struct PoolSummary {
 pub fn pools(state: &State, capacity: &Capacity, at: UnixMs) -> BTreeMap<PoolName, PoolSummary> {
     let context = PlanContext { state, now: state.now.max(at) };
     let usable = crate::closed_nodes::usable(state, capacity, at);
-    let usage = fleet_usage(context, &mut TargetClusters::new(state, &usable), &mut Rooms::new(state));
+    let usage = fleet_usage(context, &mut TargetClusters::new(state, &usable), &mut Rooms::new(state), Arc::default());
     let entitled = all_entitlements(state, &usage.fleet, &usage.demands);
     let mut all: BTreeMap<PoolName, PoolSummary> = entitled
         .into_iter()

@@ -6,14 +6,17 @@ use std::collections::BTreeMap;
 use protocol::ids::{PoolName, UnixMs};
 use protocol::pool::{Amounts, Resource};
 
-use super::SchedulingPass;
+use super::cycle::Cycle;
 use super::request::ClassId;
 use super::room::View;
+use crate::capacity::Capacity;
+use crate::placement::plan_cache::PlanCache;
 use crate::quota::admission::AdmissionRequest;
 use crate::quota::ledger::NOTHING;
+use crate::state::planner_memory::PlannerMemory;
 use crate::state::reasons::{QuotaBound, Shortfall, WaitCause};
 use crate::state::usage::{Usage, needs};
-use crate::state::{QueueEntry, QueueKey, Workload};
+use crate::state::{QueueEntry, QueueKey, State, Workload};
 
 /// How many classes are checked with a search. They are divided among the pools, and each gets at least one.
 const SEARCHES: usize = 256;
@@ -71,17 +74,25 @@ pub struct Backlog {
     pub owed_gpu_milli: u64,
 }
 
-impl<'a> SchedulingPass<'a> {
+pub(crate) struct Backlogs<'a> {
+    cycle: Cycle<'a>,
+}
+
+impl<'a> Backlogs<'a> {
+    pub(crate) fn new(state: &'a State, capacity: &'a Capacity, memory: &'a PlannerMemory, at: UnixMs) -> Self {
+        Self { cycle: Cycle::new(state, capacity, memory, PlanCache::default(), at) }
+    }
+
     /// Summarises all queues. `entitled` returns a pool's entitlement to GPUs.
-    pub(crate) fn backlogs(mut self, entitled: impl Fn(&PoolName) -> u64) -> BTreeMap<PoolName, Backlog> {
-        let searches = SEARCHES.div_ceil(self.pools.len().max(1));
-        let queues = self.context.state.indices.usage.iter().filter(|(_, usage)| !usage.queue.is_empty());
+    pub(crate) fn summarise(mut self, entitled: impl Fn(&PoolName) -> u64) -> BTreeMap<PoolName, Backlog> {
+        let searches = SEARCHES.div_ceil(self.cycle.pools.len().max(1));
+        let queues = self.cycle.context.state.indices.usage.iter().filter(|(_, usage)| !usage.queue.is_empty());
         queues.map(|(pool, usage)| (pool.clone(), self.backlog(pool, usage, entitled(pool), searches))).collect()
     }
 
     fn backlog(&mut self, pool: &PoolName, usage: &'a Usage, entitled: u64, mut searches: usize) -> Backlog {
-        let state = self.context.state;
-        let unused = entitled.saturating_sub(self.ledger.held(pool).of(&Resource::Gpu));
+        let state = self.cycle.context.state;
+        let unused = entitled.saturating_sub(self.cycle.ledger.held(pool).of(&Resource::Gpu));
         let mut by_reason = BTreeMap::new();
         let mut of_class = BTreeMap::new();
         let mut owed = Amounts::default();
@@ -91,7 +102,7 @@ impl<'a> SchedulingPass<'a> {
             let reason = match workload {
                 Some(workload) if workload.spec.hold => QueueReason::Held,
                 Some(workload) if workload.is_over_budget => QueueReason::Budget,
-                _ if entry.not_before > Some(self.context.now) => QueueReason::Backoff,
+                _ if entry.not_before > Some(self.cycle.context.now) => QueueReason::Backoff,
                 Some(workload) if workload.in_doubt => QueueReason::InDoubt,
                 _ if entry.dependent => QueueReason::Dependencies,
                 _ => *of_class
@@ -107,7 +118,7 @@ impl<'a> SchedulingPass<'a> {
             if reason == QueueReason::Capacity && (1..=left).contains(&entry.class.total.gpu_milli) {
                 let mut together = needs(&entry.class.gang);
                 together.add_all(&owed);
-                if self.ledger.is_entitled_to(pool, &together, &NOTHING) {
+                if self.cycle.ledger.is_entitled_to(pool, &together, &NOTHING) {
                     owed = together;
                 }
             }
@@ -116,9 +127,9 @@ impl<'a> SchedulingPass<'a> {
     }
 
     fn class_reason(&mut self, entry: &'a QueueEntry, position: QueueKey, searches: &mut usize) -> QueueReason {
-        let state = self.context.state;
+        let state = self.cycle.context.state;
         let class = &*entry.class;
-        if !self.rooms.of((class, position), &mut self.placer.targets, View::Healthy, 0).may_hold(class) {
+        if !self.cycle.rooms.of((class, position), &mut self.cycle.placer.targets, View::Healthy, 0).may_hold(class) {
             return match state.workload(&entry.key).map(|workload| state.companion(workload)) {
                 Some(Err(WaitCause::Companion { .. })) => QueueReason::Dependencies,
                 _ => QueueReason::Unplaceable,
@@ -126,14 +137,14 @@ impl<'a> SchedulingPass<'a> {
         }
         let admission =
             AdmissionRequest { preemptible: class.preemptible, position: Some(position), end: None, borrows: false };
-        if let Some(shortfall) = self.ledger.shortfall(&class.pool, &needs(&class.gang), admission) {
+        if let Some(shortfall) = self.cycle.ledger.shortfall(&class.pool, &needs(&class.gang), admission) {
             return shortfall.into();
         }
         let Some(left) = searches.checked_sub(1) else { return QueueReason::Capacity };
         *searches = left;
-        match self.request(entry) {
-            Ok(request) if request.is_plain() || self.could_ever_fit(&request) => {
-                self.allowed_models(&request, admission).map_or_else(QueueReason::from, |_| QueueReason::Capacity)
+        match self.cycle.request(entry) {
+            Ok(request) if request.is_plain() || self.cycle.could_ever_fit(&request) => {
+                self.cycle.allowed_models(&request, admission).map_or_else(QueueReason::from, |_| QueueReason::Capacity)
             }
             _ => QueueReason::Unplaceable,
         }

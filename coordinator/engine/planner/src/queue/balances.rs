@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use protocol::ids::PoolName;
 use protocol::pool::{Quota, Resource};
 
-use super::SchedulingPass;
-use super::request::ClassId;
+use super::cycle::Cycle;
 use crate::quota::division::{PoolClaim, divide, exact_entitlements};
 use crate::quota::ledger::{Ledger, of};
 use crate::state::Tenant;
@@ -32,21 +31,21 @@ pub(super) fn ahead_ms(balances: &Balances, ledger: &Ledger<'_>, pool: &PoolName
     ledger.divided.iter().filter_map(of_resource).max().unwrap_or(0)
 }
 
-impl SchedulingPass<'_> {
+impl Cycle<'_> {
     /// Returns the balances with the rates at which they change after this plan.
     pub(crate) fn next_balances(&self) -> Balances {
         let state = self.context.state;
         if state.pools.is_unconfigured() {
             return Balances::default();
         }
-        let entitlements = exact_entitlements(state, &self.ledger.fleet, &self.demands);
+        let entitlements = exact_entitlements(state, &self.ledger.fleet, &self.usage.demands);
         let mut balances = Balances::clone(&self.balances);
         for pool in state.indices.usage.keys() {
             for resource in &self.ledger.divided {
                 let share = Share {
                     entitled: of(&entitlements, pool).of(resource),
                     held: self.ledger.held(pool).of(resource),
-                    demand: of(&self.demands, pool).of(resource),
+                    demand: of(&self.usage.demands, pool).of(resource),
                 };
                 balances.set_rate(&state.pools, pool, resource, share);
             }
@@ -62,17 +61,10 @@ impl SchedulingPass<'_> {
     /// Divides the GPUs that a pool holds equally among its users, as far as they ask for them.
     fn shares_of_users(&self, pool: &PoolName) -> Vec<(&Tenant, Share)> {
         let state = self.context.state;
-        let Some(index) = self.pool_index(pool) else { return vec![] };
+        let Some(queued) = self.usage.queued.of_pool(pool) else { return vec![] };
         let holders = state.usage(pool).into_iter().flat_map(|usage| usage.by_user.keys());
         let mut waiting: BTreeMap<&Tenant, u64> = holders.map(|user| (user, 0)).collect();
-        let classes = self.pools[index].classes;
-        for (position, class) in &classes.heads {
-            let is_ready = state.queue_entry(pool, *position).is_some_and(|entry| !entry.dependent);
-            if is_ready && !self.unplaceable.contains(&ClassId::of(class)) {
-                let sum = waiting.entry(&class.tenant).or_default();
-                *sum = sum.saturating_add(class.total.gpu_milli.saturating_mul(classes.size_of(class)));
-            }
-        }
+        waiting.extend(queued.by_user.iter().map(|(user, (gpus, _))| (user, *gpus)));
         let share = |(user, waiting): (&&Tenant, &u64)| {
             let held = self.users.holds(pool, user).gpu_milli;
             let placed = self.users.added(pool, user).gpu_milli;

@@ -3,15 +3,19 @@
 //! The gang must fit its pool's quota first. Then each cluster is evaluated: a feasible one gets a score, and the
 //! obstacles of some others are recorded with the decision.
 
+use std::collections::BTreeSet;
+
+use protocol::ids::{PoolName, Uid};
 use protocol::pool::{Amounts, Resource};
 use protocol::resources::Span;
 use protocol::workload::GroupNeed;
 
-use super::SchedulingPass;
+use super::cycle::Cycle;
 use super::evaluations::Evaluations;
 use super::models::Allowed;
 use super::request::PlacementRequest;
-use crate::commands::Binding;
+use crate::commands::{Binding, PlannedEntitlements};
+use crate::level::Level;
 use crate::placement::clusters::TargetCluster;
 use crate::placement::decision::NamedClusters;
 use crate::placement::evaluation::{FeasibleCluster, obstacles, place_gang};
@@ -41,7 +45,7 @@ pub(super) enum Miss {
     },
 }
 
-impl<'a> SchedulingPass<'a> {
+impl<'a> Cycle<'a> {
     /// Finds the best place for a gang. It uses the reserved nodes of others only if it fits nowhere else.
     pub(super) fn find_place(
         &mut self,
@@ -134,19 +138,16 @@ impl<'a> SchedulingPass<'a> {
         let cluster = self.placer.targets.index_of(&best.cluster).expect("a feasible cluster has joined");
         let target = self.placer.targets.at_mut(cluster);
         let placement = place_gang(target, Some(workload), &allowed.gang, &best.assignments);
-        if let Some(survey) = self.review.surveys.get_mut(&cluster) {
-            survey.occupy(target, workload, &placement);
-        }
         self.ledger.allocate(&class.pool, &workload.holds(&placement), class.preemptible);
         self.non_preemptible_rows.add(cluster, class.preemptible, &best.assignments);
         self.users.serve(workload, class.total);
         self.stop_waiting(request);
         let despite = request.avoids.first_avoided(&best.cluster, &placement).map(|(_, avoided)| avoided);
-        self.placed.insert(workload.uid);
+        self.decisions.placed.insert(workload.uid);
         if let Some(turn) = turn {
             self.next.local.turns.insert(workload.uid, (class.pool.clone(), self.context.now.plus(turn.0)));
         }
-        self.bindings.push(Binding {
+        self.decisions.bindings.push(Binding {
             key: workload.key.clone(),
             uid: workload.uid,
             attempt: workload.next_attempt(),
@@ -166,6 +167,31 @@ impl<'a> SchedulingPass<'a> {
         }
         self.ledger.release_reserved(pool, request.position);
         self.drop_earmark(request.workload.uid);
+    }
+
+    pub(super) fn drop_earmark(&mut self, gang: Uid) {
+        if self.earmarks.all.remove(&gang).is_some() {
+            self.reservations.unmark_earmark(&mut self.placer.targets, gang);
+        }
+    }
+
+    /// Returns the entitlements with which replicas check a preemption for a gang.
+    pub(super) fn planned_entitlements<'p>(
+        &self,
+        gang: &'p Workload,
+        victims: impl Iterator<Item = &'p PoolName>,
+    ) -> Option<PlannedEntitlements> {
+        let state = self.context.state;
+        if state.level < Level(7) {
+            return None;
+        }
+        let mut pools: BTreeSet<_> = victims.chain([&gang.pool]).cloned().collect();
+        if state.level >= Level(8) {
+            let above = pools.iter().flat_map(|pool| state.pools.apart_from(pool, &gang.pool));
+            pools.extend(Vec::from_iter(above.cloned()));
+        }
+        let by_pool = pools.into_iter().map(|pool| (pool.clone(), self.ledger.entitled(&pool).clone())).collect();
+        Some(PlannedEntitlements { version: state.pools.version, by_pool })
     }
 
     /// Returns the reasons for a place: its score, and the most interesting of the other clusters.

@@ -12,90 +12,115 @@
 //!   knowledge of the future (the ski rental problem).
 //! - The gang has a reservation, and fits its pool's quota.
 
-use protocol::ids::UnixMs;
+use std::cell::OnceCell;
+use std::collections::BTreeSet;
 
-use super::SchedulingPass;
+use protocol::ids::{UnixMs, WorkloadKey};
+
+use super::cycle::Cycle;
 use super::moves::{Destination, Moves};
 use super::request::PlacementRequest;
+use super::search::{Search, Surveys};
+use super::step::Step;
 use crate::quota::ledger::NOTHING;
 use crate::state::Workload;
 use crate::state::attained_service::{size, size_of_gang};
 use crate::state::planner_memory::Claim;
 
-/// The time between two sweeps with searches, in ms: each search looks at all attempts of a cluster.
+/// The time between two searches, in ms: each search looks at all attempts of a cluster.
 const SEARCH_INTERVAL_MS: u64 = 10_000;
 
-impl<'a> SchedulingPass<'a> {
+/// The work of one such search, in the units of [`Surveys::work`]. Nobody is owed a move, and unlike the search for
+/// victims this one has no bound that rules out most gangs.
+const BUDGET: usize = 50_000;
+
+pub(super) struct Consolidation<'p, 'a> {
+    pub(super) cycle: &'p mut Cycle<'a>,
+    pub(super) surveys: &'p mut Surveys<'a>,
+    /// The work of the surveys at which the budget is spent.
+    max_work: usize,
+    /// The workloads that others name in `sameClusterAs`; computed on first use.
+    pub(super) followed: OnceCell<BTreeSet<WorkloadKey>>,
+}
+
+impl<'p, 'a> Consolidation<'p, 'a> {
+    pub(super) fn new(cycle: &'p mut Cycle<'a>, surveys: &'p mut Surveys<'a>) -> Self {
+        surveys.catch_up(cycle);
+        Self { max_work: surveys.work + BUDGET, cycle, surveys, followed: OnceCell::new() }
+    }
+
+    pub(super) fn search(&mut self) -> Search<'_, 'a> {
+        Search::new(self.cycle, self.surveys)
+    }
+
+    pub(super) fn has_budget(&self) -> bool {
+        self.surveys.work < self.max_work
+    }
+
     /// Moves workloads for the gangs for which that pays off. All queues must have been handled: whoever still waits
     /// then can't use the capacity to which the workloads move.
     pub(super) fn consolidate(&mut self) {
-        let now = self.context.now;
-        let mut gangs: Vec<&'a Workload> = self.reservations.holders().collect();
-        if gangs.is_empty() || self.review.is_paused() || self.focus.is_some() {
+        let now = self.cycle.context.now;
+        let mut gangs: Vec<&'a Workload> = self.cycle.reservations.holders().collect();
+        if gangs.is_empty() {
             return;
         }
-        if self.review.covers(0) && self.memory.consolidated_at.is_none_or(|at| at.plus(SEARCH_INTERVAL_MS) <= now) {
-            self.review.sweep.consolidates = true;
-            self.next.consolidated_at = Some(now);
-        }
-        if !self.review.sweep.consolidates {
+        if self.cycle.memory.consolidated_at.is_some_and(|at| now < at.plus(SEARCH_INTERVAL_MS)) {
             // Another search is needed only if the state has changed since the last one.
-            let searched_at = self.memory.consolidated_at.filter(|at| *at <= self.context.state.now);
+            let searched_at = self.cycle.memory.consolidated_at.filter(|at| *at <= self.cycle.context.state.now);
             let due = searched_at.map(|at| at.plus(SEARCH_INTERVAL_MS)).filter(|due| *due > now);
             return self.plan_for_consolidations(due);
         }
-        self.next.consolidation_from.retain(|uid, _| gangs.iter().any(|gang| gang.uid == *uid));
+        self.cycle.next.consolidated_at = Some(now);
+        self.cycle.next.consolidation_from.retain(|uid, _| gangs.iter().any(|gang| gang.uid == *uid));
         // The budget may not reach all gangs, so they take turns at being first.
         let first = (now.0 / SEARCH_INTERVAL_MS) as usize % gangs.len();
         gangs.rotate_left(first);
         for (index, gang) in gangs.into_iter().enumerate() {
-            if index > 0 && !self.review.has_budget() {
+            if index > 0 && !self.has_budget() {
                 break;
             }
-            if self.review.covers(0) || self.next.consolidation_from(gang.uid) <= Some(now) {
-                self.next.consolidation_from.remove(&gang.uid);
-            }
+            self.cycle.next.consolidation_from.remove(&gang.uid);
             let request = self
+                .cycle
                 .request_of(gang)
-                .filter(|request| self.ledger.is_entitled_to(&gang.pool, &request.needs, &NOTHING));
+                .filter(|request| self.cycle.ledger.is_entitled_to(&gang.pool, &request.needs, &NOTHING));
             if let Some(request) = request {
                 self.consolidate_for(&request);
             }
         }
-        let surveys = self.review.surveys.values();
+        let surveys = self.surveys.all.values();
         self.plan_for_consolidations(surveys.filter_map(|survey| survey.candidates.next_end_of_protection()).min());
     }
 
     /// Asks for a plan when the next consolidation pays off, or at `also` if that is sooner.
     fn plan_for_consolidations(&mut self, also: Option<UnixMs>) {
-        let now = self.context.now;
-        let times = self.next.consolidation_from.values().copied().filter(|from| *from > now);
+        let now = self.cycle.context.now;
+        let times = self.cycle.next.consolidation_from.values().copied().filter(|from| *from > now);
         if let Some(at) = times.chain(also).min() {
-            self.plan_again_at(at);
+            self.cycle.plan_again_at(at);
         }
     }
 
     fn consolidate_for(&mut self, request: &PlacementRequest<'a>) {
-        let now = self.context.now;
+        let now = self.cycle.context.now;
         let uid = request.workload.uid;
         let Some(moves) = self.cheapest_moves(request) else { return };
         let Some(from) = self.pays_off_from(request, &moves) else { return };
         if from > now {
             // Nothing moves before the next search after that time.
             let from = now.plus((from.0 - now.0).div_ceil(SEARCH_INTERVAL_MS).saturating_mul(SEARCH_INTERVAL_MS));
-            let in_earlier_window = self.next.consolidation_from(uid).unwrap_or(from);
-            self.next.consolidation_from.insert(uid, from.min(in_earlier_window));
+            self.cycle.next.consolidation_from.insert(uid, from);
             return;
         }
-        self.next.consolidation_from.remove(&uid);
         let Moves { set, destinations, .. } = moves;
-        self.claim(request, &set, destinations.len(), None);
-        let Some(of_gang) = self.claims.of(uid).map(|claim| claim.stored.clone()) else { return };
+        self.search().claim(request, &set, destinations.len(), None);
+        let Some(of_gang) = self.cycle.claims.of(uid).map(|claim| claim.stored.clone()) else { return };
         for Destination { workload, cluster, placement } in destinations {
             let claim = Claim {
                 uid: workload.uid,
                 attempt: workload.next_attempt(),
-                cluster: self.placer.targets.at(cluster).cluster.info.name.clone(),
+                cluster: self.cycle.placer.targets.at(cluster).cluster.info.name.clone(),
                 placement,
                 bypassed: workload.live_attempt().map(|attempt| attempt.decision.bypassed.clone()).unwrap_or_default(),
                 victims: vec![],
@@ -103,14 +128,14 @@ impl<'a> SchedulingPass<'a> {
                 turn: None,
                 ..*of_gang
             };
-            self.add_claim(workload, cluster, claim);
+            self.search().propose_claim(workload, cluster, claim);
         }
     }
 
     /// Returns from when moves cost less than the gang's wait, if they ever do.
     fn pays_off_from(&self, request: &PlacementRequest<'a>, moves: &Moves<'a>) -> Option<UnixMs> {
-        let now = self.context.now;
-        let blocked_since = self.next.blocked_since(request.workload.uid).unwrap_or(now);
+        let now = self.cycle.context.now;
+        let blocked_since = self.cycle.next.blocked_since(request.workload.uid).unwrap_or(now);
         let own_size = size_of_gang(&request.gang);
         let lost_by_waiting = u128::from(own_size) * u128::from(now.0.saturating_sub(blocked_since.0));
         let moved = moves.moved().iter().map(|pick| size(&pick.members)).fold(0, u64::saturating_add);
@@ -127,8 +152,14 @@ impl<'a> SchedulingPass<'a> {
         if !moves.reclaims() {
             return Some(from);
         }
-        // Borrowers get their delay, and then the search for victims that need no moves has its turn in all clusters.
-        let pool = self.pool_index(&request.class.pool)?;
-        Some(from.max(self.reclaims_from(pool, request.entry).plus(SEARCH_INTERVAL_MS)))
+        // Borrowers get their delay, and then the search for victims that need no moves goes first.
+        let pool = self.cycle.pool_index(&request.class.pool)?;
+        Some(from.max(self.cycle.reclaims_from(pool, request.entry).plus(SEARCH_INTERVAL_MS)))
+    }
+}
+
+impl<'a> Step<'a> for Consolidation<'_, 'a> {
+    fn cycle(&mut self) -> &mut Cycle<'a> {
+        self.cycle
     }
 }

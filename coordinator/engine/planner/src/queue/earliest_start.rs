@@ -14,6 +14,7 @@ use protocol::ids::{ClusterName, CommandNumber, Uid, UnixMs};
 
 use super::PlanContext;
 use super::estimates::{Estimate, expected_end};
+use super::occupants::Occupants;
 use crate::placement::clusters::TargetCluster;
 use crate::placement::fit::{BestFit, Fit, GroupAssignment, GroupShape, NodeFilter, fit};
 use crate::placement::free_capacity::{NodeClass, ReservationId};
@@ -72,16 +73,22 @@ impl ExpectedEnd<'_> {
 
 /// The expected ends of all attempts by cluster. They are the same for all gangs of a plan, and
 /// computed once.
-#[derive(Default)]
-pub(super) struct ExpectedEnds<'a>(BTreeMap<&'a ClusterName, Rc<[ExpectedEnd<'a>]>>);
+pub(super) struct ExpectedEnds<'a> {
+    occupants: &'a Occupants,
+    by_cluster: BTreeMap<&'a ClusterName, Rc<[ExpectedEnd<'a>]>>,
+}
 
 impl<'a> ExpectedEnds<'a> {
+    pub(super) fn new(occupants: &'a Occupants) -> Self {
+        Self { occupants, by_cluster: BTreeMap::new() }
+    }
+
     /// Returns the expected ends in a cluster, the first one first.
     fn in_cluster(&mut self, target: &mut TargetCluster<'a>, context: PlanContext<'_>) -> Rc<[ExpectedEnd<'a>]> {
-        let ends = self.0.entry(&target.cluster.info.name).or_insert_with(|| {
+        let ends = self.by_cluster.entry(&target.cluster.info.name).or_insert_with(|| {
             let rows = target.node_rows();
             let mut all: Vec<ExpectedEnd<'a>> = vec![];
-            for (workload, attempt) in target.live() {
+            for (workload, attempt) in self.occupants.in_cluster(&target.cluster.info.name) {
                 for (releases, is_leaving) in [(&attempt.placement[..], false), (attempt.leaving(), true)] {
                     let nodes = releases.iter().flat_map(|group| &group.nodes);
                     let on: Rc<[u32]> = nodes.filter_map(|share| rows.get(&share.node).copied()).collect();

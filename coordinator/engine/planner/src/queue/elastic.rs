@@ -19,7 +19,7 @@ use protocol::pool::{Amounts, Resource};
 use protocol::sku::Sku;
 use protocol::workload::{GroupNeed, Preemptible, Spread, TopologyNeed, confined_groups};
 
-use super::SchedulingPass;
+use super::cycle::Cycle;
 use super::fleet_usage::is_usable;
 use super::reservations::ReservationAccess;
 use crate::commands::Growth;
@@ -71,18 +71,21 @@ impl<'a> GrowingAttempt<'a> {
     }
 }
 
-impl<'a> SchedulingPass<'a> {
-    /// Returns which attempts get members. None borrow any while the queues have more to place, or workloads are preempted.
-    pub(crate) fn grow(&mut self) -> Vec<Growth> {
-        if !self.is_cut_short() && self.preemptions.is_empty() {
+pub(super) struct Grower<'p, 'a> {
+    pub(super) cycle: &'p mut Cycle<'a>,
+}
+
+impl<'a> Grower<'_, 'a> {
+    /// Gives attempts more members. None borrow any while the queues have more to place, or workloads are preempted.
+    pub(super) fn grow(&mut self) {
+        if !self.cycle.is_cut_short() && self.cycle.decisions.preemptions.is_empty() {
             self.grow_serving(true);
             self.grow_elastic();
         }
-        std::mem::take(&mut self.growths)
     }
 
     fn grow_elastic(&mut self) {
-        let elastic = self.context.state.elastic().filter(|(w, a)| self.may_grow(w, a));
+        let elastic = self.cycle.context.state.elastic().filter(|(w, a)| self.may_grow(w, a));
         let mut growing: Vec<GrowingAttempt<'a>> = elastic.map(|(w, a)| GrowingAttempt::of(w, a)).collect();
         growing.sort_by_key(|growing| QueueKey::of(growing.workload));
         let mut open: Vec<usize> = (0..growing.len()).collect();
@@ -96,33 +99,37 @@ impl<'a> SchedulingPass<'a> {
                 true
             });
         }
-        let term = self.context.state.term;
-        self.growths.extend(growing.into_iter().filter_map(|growing| growing.into_growth(term)));
+        let term = self.cycle.context.state.term;
+        self.cycle.decisions.growths.extend(growing.into_iter().filter_map(|growing| growing.into_growth(term)));
     }
 
     /// Returns whether an attempt runs, has kept its size for a while, and is in a cluster where
     /// nobody waits for capacity.
     fn may_grow(&self, workload: &Workload, attempt: &Attempt) -> bool {
-        let now = self.context.now;
+        let now = self.cycle.context.now;
         let is_steady =
-            attempt.sized_at().is_some_and(|since| since.0.saturating_add(self.memory.reclaim_after_ms) <= now.0);
+            attempt.sized_at().is_some_and(|since| since.0.saturating_add(self.cycle.memory.reclaim_after_ms) <= now.0);
         is_steady && self.can_resize(workload, attempt) && !self.is_contended(attempt)
     }
 
     /// Returns whether an attempt has completed its last resize, and its cluster can take members.
     pub(super) fn can_resize(&self, workload: &Workload, attempt: &Attempt) -> bool {
-        let Some(target) = self.placer.targets.get(&attempt.cluster) else { return false };
+        let Some(target) = self.cycle.placer.targets.get(&attempt.cluster) else { return false };
         workload.can_be_resized()
             && attempt.resize.as_ref().is_none_or(|resize| resize.settled)
             && is_usable(target)
             && target.is_fresh()
             && target.cluster.incarnation == attempt.incarnation
-            && !workload.avoids(self.context.now).clusters.contains_key(&attempt.cluster)
+            && !workload.avoids(self.cycle.context.now).clusters.contains_key(&attempt.cluster)
     }
 
     /// Returns whether a gang waits for capacity in an attempt's cluster.
     pub(super) fn is_contended(&self, attempt: &Attempt) -> bool {
-        self.placer.targets.index_of(&attempt.cluster).is_none_or(|cluster| self.contended.contains(&cluster))
+        self.cycle
+            .placer
+            .targets
+            .index_of(&attempt.cluster)
+            .is_none_or(|cluster| self.cycle.contended.contains(&cluster))
     }
 
     /// Adds one member to the first elastic group of an attempt that can get one.
@@ -158,12 +165,12 @@ impl<'a> SchedulingPass<'a> {
         let has_quota = |ledger: &Ledger<'_>, more: &Amounts| {
             ledger.shortfall(&workload.pool, more, admission).is_none() && !ledger.awaits_end_report(more)
         };
-        if !has_quota(&self.ledger, &needs(std::slice::from_ref(&need))) {
+        if !has_quota(&self.cycle.ledger, &needs(std::slice::from_ref(&need))) {
             return None;
         }
-        let mut avoids = workload.avoids(self.context.now);
-        self.quarantines.add_to(&mut avoids, workload);
-        let target = self.placer.targets.get_mut(&attempt.cluster)?;
+        let mut avoids = workload.avoids(self.cycle.context.now);
+        self.cycle.inputs.quarantines.add_to(&mut avoids, workload);
+        let target = self.cycle.placer.targets.get_mut(&attempt.cluster)?;
         let lacks_object = target.unusable_object(workload, std::slice::from_ref(&need)).is_some();
         if lacks_object || !stay_with_gang(target, &mut need, workload, all) {
             return None;
@@ -173,7 +180,7 @@ impl<'a> SchedulingPass<'a> {
             let mut more = Amounts::default();
             count_placed(&one_of(&need, sku), 1, |resource, amount| more.add(resource, amount));
             more.add(Resource::Disk, needs(std::slice::from_ref(&need)).of(&Resource::Disk));
-            can_pay(target, workload, all, &one_of(&need, sku)) && has_quota(&self.ledger, &more)
+            can_pay(target, workload, all, &one_of(&need, sku)) && has_quota(&self.cycle.ledger, &more)
         };
         if need.each.gpu_milli == 0 {
             is_affordable(None).then_some(())?;
@@ -201,12 +208,12 @@ impl<'a> SchedulingPass<'a> {
         let requirements = Requirements::without_data(&workload.spec);
         let access = ReservationAccess::NONE;
         let constraints = Constraints { requirements: &requirements, allowed: &access, order: ModelOrder::InOrder };
-        let found = best_placement(target, &target.scorer(&self.placer.waste_model), gang, &shapes, &constraints);
+        let found = best_placement(target, &target.scorer(&self.cycle.placer.waste_model), gang, &shapes, &constraints);
         closed.into_iter().for_each(|(row, reserved)| target.free_capacity.reserve_for(row, reserved));
         let found = found?;
         let member = placements(target, gang, &found.assignments).pop()?;
         allocate(target, Some(workload), gang, &found.assignments);
-        self.ledger.allocate(&workload.pool, &workload.holds([&member]), admission.preemptible);
+        self.cycle.ledger.allocate(&workload.pool, &workload.holds([&member]), admission.preemptible);
         Some(member)
     }
 }

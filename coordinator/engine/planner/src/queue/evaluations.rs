@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use protocol::api::reasons::data_step;
 use protocol::workload::{GroupNeed, WorkloadSpec};
 
-use super::SchedulingPass;
+use super::cycle::Cycle;
 use super::request::{ClassId, PlacementRequest};
 use super::reservations::ReservationAccess;
 use crate::placement::clusters::TargetCluster;
@@ -70,7 +70,7 @@ impl Evaluations<'_> {
     }
 }
 
-impl<'a> SchedulingPass<'a> {
+impl<'a> Cycle<'a> {
     /// Searches every cluster for a gang that may use these reserved nodes.
     pub(super) fn evaluate_clusters(
         &mut self,
@@ -93,6 +93,12 @@ impl<'a> SchedulingPass<'a> {
                 debug_assert_eq!(cluster.found, run(), "a cached evaluation still holds");
             } else {
                 cluster.found = run();
+                self.work.nodes += cluster
+                    .found
+                    .iter()
+                    .flat_map(|found| &found.assignments)
+                    .map(|group| group.nodes.len() as u64)
+                    .sum::<u64>();
             }
         }
         evaluations

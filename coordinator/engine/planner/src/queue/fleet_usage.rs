@@ -8,21 +8,22 @@
 //! of all other pools.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use protocol::ids::ClusterName;
-use protocol::pool::{Amounts, Resource};
-use protocol::workload::Preemptible;
+use protocol::ids::{ClusterName, PoolName};
+use protocol::pool::{Amounts, Quota, Resource};
+use protocol::workload::{GroupNeed, Preemptible};
 
 use super::PlanContext;
-use super::request::ClassId;
-use super::room::{Rooms, View};
+use super::queued_demand::{QueuedDemand, flexible_groups};
+use super::room::Rooms;
 use crate::level::Level;
 use crate::placement::clusters::{TargetCluster, TargetClusters};
-use crate::quota::admission::{below_all_limits, could_ever_admit, over_reservation};
+use crate::quota::admission::over_reservation;
 use crate::quota::division::divided_resources;
 use crate::quota::ledger::{PoolAmounts, backing_off, demands, held_in};
 use crate::state::usage::needs;
-use crate::state::{QueueKey, State};
+use crate::state::{EquivalenceClass, QueueKey, State};
 
 /// The fleet's resources, and the usage and demand of each pool.
 pub(crate) struct FleetUsage {
@@ -30,8 +31,9 @@ pub(crate) struct FleetUsage {
     pub(crate) fleet: Amounts,
     pub(crate) held: PoolAmounts,
     pub(crate) demands: PoolAmounts,
-    /// The classes that don't count as demand.
-    pub(super) unplaceable: BTreeSet<ClassId>,
+    pub(super) queued: Arc<QueuedDemand>,
+    /// The number of classes that the update of `queued` has looked at.
+    pub(super) updated_classes: u64,
 }
 
 /// Returns whether a cluster counts as part of the fleet.
@@ -39,11 +41,13 @@ pub(crate) fn is_usable(target: &TargetCluster<'_>) -> bool {
     target.cluster.lost_since.is_none() && target.frame.is_some()
 }
 
-/// Adds up what the fleet has and what pools hold and demand, before anything is placed.
+/// Adds up what the fleet has and what pools hold and demand, before anything is placed. `queued` has the sums of
+/// the last plan.
 pub(crate) fn fleet_usage(
     context: PlanContext<'_>,
     targets: &mut TargetClusters<'_>,
     rooms: &mut Rooms<'_>,
+    mut queued: Arc<QueuedDemand>,
 ) -> FleetUsage {
     let usable: BTreeSet<ClusterName> =
         targets.values().filter(|t| is_usable(t)).map(|t| t.cluster.info.name.clone()).collect();
@@ -60,78 +64,84 @@ pub(crate) fn fleet_usage(
     held.values().for_each(|held| fleet.add_all(held));
     // Disk is only limited, and commands of earlier feature levels can't name it.
     fleet.0.remove(&Resource::Disk);
-    let mut usage = FleetUsage { usable, fleet, held, demands, unplaceable: BTreeSet::new() };
-    if !context.state.pools.is_unconfigured() {
+    let has_pools = !context.state.pools.is_unconfigured();
+    // Below that level, replicas check preemptions against all demand.
+    let judges = has_pools && context.state.level >= Level(7) && !protocol::planted::is("count-unplaceable");
+    let updated_classes = Arc::make_mut(&mut queued).update(context.state, targets, rooms, judges);
+    let mut usage = FleetUsage { usable, fleet, held, demands, queued, updated_classes };
+    if has_pools {
         correct_for_lag(&mut usage.fleet, context, targets, &usage.usable);
-        // Below that level, replicas check preemptions against all demand.
-        if context.state.level >= Level(7) && !protocol::planted::is("count-unplaceable") {
-            usage.remove_unplaceable(context, targets, rooms);
-            usage.cap_non_preemptible(context);
-            usage.cap_models();
-            usage.remove_unnamed_models(context.state);
-            usage.add_accepted_models(context);
-        }
+    }
+    if judges {
+        let delayed = delayed_classes(context);
+        usage.remove_unplaceable(&delayed);
+        usage.cap_non_preemptible(context.state, &delayed);
+        usage.cap_models();
+        usage.remove_unnamed_models(context.state);
+        usage.add_accepted_models(context.state, &delayed);
     }
     usage
 }
 
+/// The number of workloads of each class that wait out a backoff. They don't count as demand.
+type Delayed<'s> = BTreeMap<&'s EquivalenceClass, u64>;
+
+fn delayed_classes(PlanContext { state, now }: PlanContext<'_>) -> Delayed<'_> {
+    let entries = backing_off(state, now).filter_map(|one| state.queue_entry(&one.pool, QueueKey::of(one)));
+    let mut delayed = Delayed::new();
+    entries.filter(|entry| !entry.dependent).for_each(|entry| *delayed.entry(&entry.class).or_default() += 1);
+    delayed
+}
+
+fn times(mut amounts: Amounts, factor: u64) -> Amounts {
+    amounts.0.values_mut().for_each(|amount| *amount = amount.saturating_mul(factor));
+    amounts
+}
+
 impl FleetUsage {
     /// Removes the demand of gangs that no usable cluster could hold, or that their pools could never admit.
-    fn remove_unplaceable(
-        &mut self,
-        context: PlanContext<'_>,
-        targets: &mut TargetClusters<'_>,
-        rooms: &mut Rooms<'_>,
-    ) {
-        let PlanContext { state, now } = context;
-        let mut removed = PoolAmounts::new();
-        for (pool, classes) in state.indices.equivalence_classes.by_pool() {
-            let unlimited = below_all_limits(&state.pools, pool);
-            for (position, class) in &classes.heads {
-                let is_admissible = (class.preemptible == Preemptible::Yes && class.total.fits_in(&unlimited))
-                    || could_ever_admit(&state.pools, pool, &needs(&class.gang), class.preemptible);
-                if is_admissible && rooms.of((class, *position), targets, View::Healthy, 0).may_hold(class) {
-                    continue;
-                }
-                self.unplaceable.insert(ClassId::of(class));
-                let size = classes.size_of(class);
-                let sum = removed.entry(pool.clone()).or_default();
-                needs(&class.gang)
-                    .0
-                    .into_iter()
-                    .for_each(|(resource, each)| sum.add(resource, each.saturating_mul(size)));
-            }
+    fn remove_unplaceable(&mut self, delayed: &Delayed<'_>) {
+        for (class, count) in delayed.iter().filter(|(class, _)| self.queued.is_unplaceable(class)) {
+            self.demands.entry(class.pool.clone()).or_default().add_all(&times(needs(&class.gang), *count));
         }
-        // These were never counted.
-        let uncounted =
-            backing_off(state, now).filter_map(|workload| state.queue_entry(&workload.pool, QueueKey::of(workload)));
-        for entry in uncounted.filter(|entry| self.unplaceable.contains(&ClassId::of(&entry.class))) {
-            removed.entry(entry.class.pool.clone()).or_default().take_all(&needs(&entry.class.gang));
+        for (pool, queued) in self.queued.by_pool().filter(|(_, queued)| !queued.unplaceable.is_empty()) {
+            self.demands.entry(pool.clone()).or_default().take_all(&queued.unplaceable);
         }
-        removed.into_iter().for_each(|(pool, amounts)| self.demands.entry(pool).or_default().take_all(&amounts));
     }
 
     /// Removes the demand of the non-preemptible gangs that their pools' reservations can't hold beside those before them.
-    fn cap_non_preemptible(&mut self, PlanContext { state, now }: PlanContext<'_>) {
-        let firm = backing_off(state, now)
-            .filter(|workload| workload.spec.preemptible == Preemptible::No && !workload.is_dependent());
-        let entries = firm.filter_map(|workload| state.queue_entry(&workload.pool, QueueKey::of(workload)));
-        let mut uncounted: BTreeMap<ClassId, u64> = BTreeMap::new();
-        entries.for_each(|entry| *uncounted.entry(ClassId::of(&entry.class)).or_default() += 1);
+    fn cap_non_preemptible(&mut self, state: &State, delayed: &Delayed<'_>) {
+        let is_firm =
+            |class: &EquivalenceClass| class.preemptible == Preemptible::No && !self.queued.is_unplaceable(class);
+        for (class, count) in delayed.iter().filter(|(class, _)| is_firm(class)) {
+            self.demands.entry(class.pool.clone()).or_default().add_all(&times(needs(&class.gang), *count));
+        }
         for (pool, classes) in state.indices.equivalence_classes.by_pool() {
+            let Some(queued) = self.queued.of_pool(pool).filter(|queued| !queued.firm_heads.is_empty()) else {
+                continue;
+            };
             let Some((spec, usage)) = state.pools.spec(pool).zip(state.usage(pool)) else { continue };
+            let demand = self.demands.entry(pool.clone()).or_default();
+            demand.take_all(&queued.firm);
             let mut admitted = usage.non_preemptible.clone();
-            let firm = classes.heads.values().filter(|class| class.preemptible == Preemptible::No);
-            for class in firm.filter(|class| !self.unplaceable.contains(&ClassId::of(class))) {
-                let gang = needs(&class.gang);
-                let mut beyond =
-                    classes.size_of(class).saturating_sub(uncounted.get(&ClassId::of(class)).copied().unwrap_or(0));
-                while beyond > 0 && over_reservation(spec, pool, &admitted, &gang).is_none() {
-                    admitted.add_all(&gang);
-                    beyond -= 1;
+            for class in queued.firm_heads.iter().filter_map(|head| classes.heads.get(head)) {
+                let is_used_up = |(resource, quota): (&Resource, &Quota)| {
+                    let least = queued.least_firm_need(resource);
+                    quota.reservation > 0
+                        && least > 0
+                        && admitted.of(resource).saturating_add(least) > quota.reservation
+                };
+                if spec.resources.0.iter().any(is_used_up) {
+                    break;
                 }
-                let demand = self.demands.entry(pool.clone()).or_default();
-                gang.iter().for_each(|(resource, each)| demand.take(resource, each.saturating_mul(beyond)));
+                self.updated_classes += 1;
+                let gang = needs(&class.gang);
+                let mut ready = classes.size_of(class).saturating_sub(delayed.get(&**class).copied().unwrap_or(0));
+                while ready > 0 && over_reservation(spec, pool, &admitted, &gang).is_none() {
+                    admitted.add_all(&gang);
+                    demand.add_all(&gang);
+                    ready -= 1;
+                }
             }
         }
     }
@@ -149,33 +159,27 @@ impl FleetUsage {
 
     /// Counts groups that accept several models as demand for each of them that is divided. Otherwise their pools would
     /// be entitled to none of these, and could reclaim nothing.
-    fn add_accepted_models(&mut self, PlanContext { state, now }: PlanContext<'_>) {
+    fn add_accepted_models(&mut self, state: &State, delayed: &Delayed<'_>) {
         let mut models = divided_resources(&state.pools, &self.fleet);
         models.retain(|resource| matches!(resource, Resource::Model(_)));
         if models.is_empty() {
             return;
         }
-        let mut delayed = BTreeMap::<ClassId, u64>::new();
-        for entry in
-            backing_off(state, now).filter_map(|workload| state.queue_entry(&workload.pool, QueueKey::of(workload)))
-        {
-            *delayed.entry(ClassId::of(&entry.class)).or_default() += 1;
+        let mut uncounted: BTreeMap<&PoolName, BTreeMap<GroupNeed, u64>> = BTreeMap::new();
+        for (class, count) in delayed.iter().filter(|(class, _)| !self.queued.is_unplaceable(class)) {
+            for (group, gpus) in flexible_groups(&class.gang) {
+                *uncounted.entry(&class.pool).or_default().entry(group).or_default() += gpus.saturating_mul(*count);
+            }
         }
-        for (pool, classes) in state.indices.equivalence_classes.by_pool() {
+        for (pool, queued) in self.queued.by_pool() {
             let demand = self.demands.entry(pool.clone()).or_default();
-            for class in classes.heads.values().filter(|class| !self.unplaceable.contains(&ClassId::of(class))) {
-                for group in class.gang.iter().filter(|group| group.each.gpu_milli > 0 && group.skus.len() != 1) {
-                    let is_open = |model: &&Resource| {
-                        matches!(model, Resource::Model(sku) if state.accepts(group, sku))
-                            && demand.of(model) < self.fleet.of(model)
-                    };
-                    for model in models.iter().filter(is_open).collect::<Vec<_>>() {
-                        let ready = classes
-                            .size_of(class)
-                            .saturating_sub(delayed.get(&ClassId::of(class)).copied().unwrap_or(0));
-                        let wanted = group.each.times(group.count.into()).gpu_milli.saturating_mul(ready);
-                        demand.add(model.clone(), wanted.min(self.fleet.of(model) - demand.of(model)));
-                    }
+            for (group, gpus) in &queued.flexible {
+                let ready =
+                    gpus.saturating_sub(uncounted.get(pool).and_then(|all| all.get(group)).map_or(0, |gpus| *gpus));
+                for model in
+                    models.iter().filter(|model| matches!(model, Resource::Model(sku) if state.accepts(group, sku)))
+                {
+                    demand.add(model.clone(), ready.min(self.fleet.of(model).saturating_sub(demand.of(model))));
                 }
             }
         }

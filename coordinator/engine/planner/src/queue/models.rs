@@ -6,7 +6,7 @@ use protocol::pool::{Amounts, Resource};
 use protocol::sku::Sku;
 use protocol::workload::GroupNeed;
 
-use super::SchedulingPass;
+use super::cycle::Cycle;
 use super::request::PlacementRequest;
 use crate::placement::clusters::TargetCluster;
 use crate::placement::evaluation::{Evaluation, InfeasibleCluster, ReservedNodes, evaluate};
@@ -27,7 +27,7 @@ pub(super) struct DeniedModel {
     pub(super) shortfall: Shortfall,
 }
 
-impl<'a> SchedulingPass<'a> {
+impl<'a> Cycle<'a> {
     /// Restricts a gang to the models that its pool's quota allows.
     ///
     /// # Errors
@@ -43,8 +43,11 @@ impl<'a> SchedulingPass<'a> {
         }
         let (mut gang, mut denied) = (gang.to_vec(), vec![]);
         for group in gang.iter_mut().filter(|group| group.each.gpu_milli > 0 && group.skus.len() != 1) {
-            let accepted =
-                if group.skus.is_empty() { self.models.get_or_init(|| self.fleet_models()) } else { &group.skus };
+            let accepted = if group.skus.is_empty() {
+                self.inputs.models.get_or_init(|| self.fleet_models())
+            } else {
+                &group.skus
+            };
             let gpu_milli = group.each.times(u64::from(group.count)).gpu_milli;
             let (mut allowed, mut denied_to_group) = (vec![], vec![]);
             for sku in accepted {

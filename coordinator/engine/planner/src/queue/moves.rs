@@ -11,12 +11,14 @@ use protocol::control::GroupPlacement;
 use protocol::pool::Resource;
 use protocol::workload::GroupNeed;
 
+use super::PlanContext;
 use super::candidates::would_hold;
+use super::consolidation::Consolidation;
 use super::request::PlacementRequest;
 use super::reservations::ReservationAccess;
+use super::step::Step;
 use super::survey::Survey;
 use super::victims::{Pick, Query, Scope, VictimSet};
-use super::{PlanContext, SchedulingPass};
 use crate::level::Level;
 use crate::placement::architecture::keep_architecture;
 use crate::placement::clusters::{ModelOrder, TargetCluster};
@@ -81,18 +83,19 @@ struct MoveSearch<'s, 'a> {
     surveys: BTreeMap<usize, Survey<'a>>,
 }
 
-impl<'a> SchedulingPass<'a> {
-    /// Returns the moves for a gang that lose least, in any cluster under review.
+impl<'a> Consolidation<'_, 'a> {
+    /// Returns the moves for a gang that lose least, in any cluster.
     pub(super) fn cheapest_moves(&mut self, request: &PlacementRequest<'a>) -> Option<Moves<'a>> {
-        let in_fleet = self.placer.targets.values().map(free_gpus).sum();
-        let found = self.review.window.clone().filter_map(|cluster| self.moves_in(cluster, request, in_fleet));
+        let in_fleet = self.cycle.placer.targets.values().map(free_gpus).sum();
+        let found =
+            (0..self.cycle.placer.targets.len()).filter_map(|cluster| self.moves_in(cluster, request, in_fleet));
         found.min_by_key(Moves::loss)
     }
 
     fn moves_in(&mut self, cluster: usize, request: &PlacementRequest<'a>, free_in_fleet: u64) -> Option<Moves<'a>> {
         let uses_gpus = request.class.total.gpu_milli > 0;
         let size = size_of_gang(&request.gang);
-        let target = Some(self.placer.targets.at(cluster)).filter(|target| request.permits(target))?;
+        let target = Some(self.cycle.placer.targets.at(cluster)).filter(|target| request.permits(target))?;
         let free = if uses_gpus { free_in_fleet } else { target.initially_free().of(&Resource::Cpu) };
         let free_elsewhere = free_in_fleet - free_gpus(target);
         // Moved workloads take as much as they free: there must be enough capacity for the gang, only not on whole nodes.
@@ -102,25 +105,26 @@ impl<'a> SchedulingPass<'a> {
             return Some(moves);
         }
         // A gang with an earmark has victims already.
-        let may_reclaim = self.context.state.level >= Level(7)
+        let may_reclaim = self.cycle.context.state.level >= Level(7)
             && uses_gpus
-            && !self.earmarks.all.contains_key(&request.workload.uid)
-            && self.ledger.has_borrowers();
-        may_reclaim.then(|| self.survey(cluster))?;
-        let gpus = self.review.surveys.get(&cluster)?.reclaimable_gpus;
+            && !self.cycle.earmarks.all.contains_key(&request.workload.uid)
+            && self.cycle.ledger.has_borrowers();
+        may_reclaim.then(|| self.search().survey(cluster))?;
+        let gpus = self.surveys.all.get(&cluster)?.reclaimable_gpus;
         (gpus + free_elsewhere >= size).then(|| self.search_moves(cluster, request, true))?
     }
 
     fn search_moves(&mut self, cluster: usize, request: &PlacementRequest<'a>, reclaims: bool) -> Option<Moves<'a>> {
-        self.survey(cluster);
+        self.search().survey_fleet();
         // The quota depends on the borrowers, which are not known yet.
         let scope = Some(Scope { other_pools: true, ignores_quota: reclaims, ..Scope::default() });
         let mut immovable = vec![];
         let mut moves = None;
-        while moves.is_none() && immovable.len() < TRIES && (immovable.is_empty() || self.review.has_budget()) {
-            let found =
-                self.avoiding(request, |pass| pass.cheapest_victims(request, &[cluster], scope, &request.access, true));
-            let Some(set) = found.ok().filter(|set| !set.victims.is_empty()) else { break };
+        while moves.is_none() && immovable.len() < TRIES && (immovable.is_empty() || self.has_budget()) {
+            let found = self.avoiding(request, |step| {
+                step.search().cheapest_victims(request, &[cluster], scope, &request.access, true)
+            });
+            let Some(set) = found.filter(|set| !set.victims.is_empty()) else { break };
             match self.try_moves(request, set.clone(), reclaims, &[]) {
                 Ok(found) if found.for_quota.is_empty() => moves = Some(found),
                 // Try again with the victims for quota preempted first: moved workloads may fit on their nodes.
@@ -129,13 +133,13 @@ impl<'a> SchedulingPass<'a> {
                     moves = std::iter::once(found).chain(again).min_by_key(|moves| moves.borrowers().len());
                 }
                 Err(Some(pick)) => {
-                    self.review.surveys.get_mut(&cluster)?.candidates.skip(&pick);
+                    self.surveys.all.get_mut(&cluster)?.candidates.skip(&pick);
                     immovable.push(pick);
                 }
                 Err(None) => break,
             }
         }
-        let survey = self.review.surveys.get_mut(&cluster)?;
+        let survey = self.surveys.all.get_mut(&cluster)?;
         immovable.iter().for_each(|pick| survey.candidates.offer_again(pick));
         moves
     }
@@ -150,23 +154,23 @@ impl<'a> SchedulingPass<'a> {
         ending: &[Pick<'a>],
     ) -> Result<Moves<'a>, Option<Box<Pick<'a>>>> {
         let cluster = set.cluster;
-        let target = self.placer.targets.at(cluster);
-        let survey = self.review.surveys.get_mut(&cluster).ok_or(None)?;
+        let target = self.cycle.placer.targets.at(cluster);
+        let survey = self.surveys.all.get_mut(&cluster).ok_or(None)?;
         let mut search = MoveSearch {
             request,
             // The gang gives up its reservation.
-            access: self.reservations.access(Some(&request.class.pool), None),
+            access: self.cycle.reservations.access(Some(&request.class.pool), None),
             reclaims,
             borrowers: vec![],
             surveys: [(cluster, survey.clone())].into(),
         };
-        self.review.victim_work += target.nodes().len();
+        self.surveys.work += target.nodes().len();
         set.victims.iter().for_each(|pick| survey.preempt(target, pick, None));
         survey.occupy(target, request.workload, &placements(target, &request.gang, &set.assignments));
         let mut moved = vec![];
         for pick in std::mem::take(&mut set.victims) {
             if reclaims && self.is_borrowed_from(request, &pick) {
-                self.ledger.preempt(&pick.workload.pool, &pick.held);
+                self.cycle.ledger.preempt(&pick.workload.pool, &pick.held);
                 search.borrowers.push(pick);
             } else {
                 moved.push(pick);
@@ -178,12 +182,9 @@ impl<'a> SchedulingPass<'a> {
         });
         let destinations: Vec<_> = moved.iter().map_while(|pick| self.destination(&mut search, pick)).collect();
         let for_room = search.borrowers.len();
-        let is_complete = destinations.len() == moved.len()
-            && (!reclaims
-                || self.reclaim_quota(&mut search, &set)
-                || (self.survey_fleet() && self.reclaim_quota(&mut search, &set)));
-        search.borrowers.iter().for_each(|pick| self.ledger.spare(&pick.workload.pool, &pick.held));
-        self.review.surveys.extend(search.surveys);
+        let is_complete = destinations.len() == moved.len() && (!reclaims || self.reclaim_quota(&mut search, &set));
+        search.borrowers.iter().for_each(|pick| self.cycle.ledger.spare(&pick.workload.pool, &pick.held));
+        self.surveys.all.extend(search.surveys);
         if !is_complete {
             return Err(moved.into_iter().nth(destinations.len()).map(Box::new));
         }
@@ -195,15 +196,15 @@ impl<'a> SchedulingPass<'a> {
     /// Adds borrowers until a gang has quota on its nodes. Free GPUs don't give it any under a limit or beside a STATIC
     /// reservation. Returns false if there are too few.
     fn reclaim_quota(&mut self, search: &mut MoveSearch<'_, 'a>, set: &VictimSet<'a>) -> bool {
-        let PlanContext { state, now } = self.context;
+        let PlanContext { state, now } = self.cycle.context;
         let PlacementRequest { workload: owner, gang, .. } = search.request;
         let cluster = set.cluster;
-        let target = self.placer.targets.at(cluster);
-        let rights = &Rights::new(state, &self.ledger, owner, false, now);
+        let target = self.cycle.placer.targets.at(cluster);
+        let rights = &Rights::new(state, &self.cycle.ledger, owner, false, now);
         let scope = Some(Scope { other_pools: true, only_attempts: true, ..Scope::default() });
         let query = Query { rights, scope, owner, gang, access: &search.access, target, cluster };
         let held = would_hold(target, gang, &set.assignments);
-        let victims = query.for_quota(&held, &mut self.review.surveys, &mut self.review.victim_work);
+        let victims = query.for_quota(&held, &mut self.surveys.all, &mut self.surveys.work);
         victims.is_some_and(|victims| self.add_borrowers(search, victims))
     }
 
@@ -213,19 +214,19 @@ impl<'a> SchedulingPass<'a> {
             return false;
         }
         for victim in victims {
-            if let Some(survey) = self.review.surveys.get_mut(&victim.cluster) {
+            if let Some(survey) = self.surveys.all.get_mut(&victim.cluster) {
                 search.surveys.entry(victim.cluster).or_insert_with(|| survey.clone());
-                survey.preempt(self.placer.targets.at(victim.cluster), &victim, None);
+                survey.preempt(self.cycle.placer.targets.at(victim.cluster), &victim, None);
             }
-            self.ledger.preempt(&victim.workload.pool, &victim.held);
+            self.cycle.ledger.preempt(&victim.workload.pool, &victim.held);
             search.borrowers.push(victim);
         }
         true
     }
 
     fn is_borrowed_from(&self, request: &PlacementRequest<'a>, pick: &Pick<'a>) -> bool {
-        let PlanContext { state, now } = self.context;
-        let rights = Rights::new(state, &self.ledger, request.workload, false, now);
+        let PlanContext { state, now } = self.cycle.context;
+        let rights = Rights::new(state, &self.cycle.ledger, request.workload, false, now);
         pick.workload.pool != request.class.pool
             && rights.reason(pick.workload, Released::nothing()).is_some_and(|reason| rights.frees_gpus(&reason))
     }
@@ -233,27 +234,27 @@ impl<'a> SchedulingPass<'a> {
     /// Places a moved workload beside the gang and those that were placed before.
     fn destination(&mut self, search: &mut MoveSearch<'_, 'a>, pick: &Pick<'a>) -> Option<Destination<'a>> {
         let Pick { workload, cluster: own, .. } = *pick;
-        let gang = as_placed(self.placer.targets.at_mut(own), pick);
-        let mut avoids = workload.avoids(self.context.now);
-        self.quarantines.add_to(&mut avoids, workload);
-        let others = (0..self.placer.targets.len()).filter(|cluster| *cluster != own);
+        let gang = as_placed(self.cycle.placer.targets.at_mut(own), pick);
+        let mut avoids = workload.avoids(self.cycle.context.now);
+        self.cycle.inputs.quarantines.add_to(&mut avoids, workload);
+        let others = (0..self.cycle.placer.targets.len()).filter(|cluster| *cluster != own);
         let places = std::iter::once(own).chain(others).map(|cluster| (cluster, false));
         let (cluster, assignments) =
             places.chain(search.reclaims.then_some((own, true))).find_map(|(cluster, reclaims)| {
-                self.placer.targets.at_mut(cluster).avoid(&avoids);
+                self.cycle.placer.targets.at_mut(cluster).avoid(&avoids);
                 let assignments = match reclaims {
                     true => self.reclaim_for(search, pick, &gang),
                     false if cluster != own && !self.may_change_cluster(pick, &gang, cluster) => None,
                     false => self.fit_on_outlook(cluster, workload, &gang, &search.access),
                 };
-                self.placer.targets.at_mut(cluster).avoid_nothing(None);
+                self.cycle.placer.targets.at_mut(cluster).avoid_nothing(None);
                 let assignments = assignments?;
-                let is_certain = self.review.surveys.get(&cluster)?.finishing_on(&assignments).next().is_none();
+                let is_certain = self.surveys.all.get(&cluster)?.finishing_on(&assignments).next().is_none();
                 is_certain.then_some((cluster, assignments))
             })?;
-        let target = self.placer.targets.at(cluster);
+        let target = self.cycle.placer.targets.at(cluster);
         let placement = placements(target, &gang, &assignments);
-        let survey = self.review.surveys.get_mut(&cluster)?;
+        let survey = self.surveys.all.get_mut(&cluster)?;
         search.surveys.entry(cluster).or_insert_with(|| survey.clone());
         survey.occupy(target, workload, &placement);
         Some(Destination { workload, cluster, placement })
@@ -261,10 +262,10 @@ impl<'a> SchedulingPass<'a> {
 
     /// Returns true if another cluster has enough free GPUs for a workload, and is no worse for it than its own.
     fn may_change_cluster(&self, pick: &Pick<'a>, gang: &[GroupNeed], to: usize) -> bool {
-        let state = self.context.state;
+        let state = self.cycle.context.state;
         let workload = pick.workload;
         let placement = &workload.spec.placement;
-        let [from, to] = [pick.cluster, to].map(|cluster| self.placer.targets.at(cluster));
+        let [from, to] = [pick.cluster, to].map(|cluster| self.cycle.placer.targets.at(cluster));
         let info = &to.cluster.info;
         let is_preferred = || {
             (placement.clusters.prefer.is_empty() || placement.clusters.prefer.contains(&info.name))
@@ -305,20 +306,15 @@ impl<'a> SchedulingPass<'a> {
         gang: &[GroupNeed],
         access: &ReservationAccess,
     ) -> Option<Vec<GroupAssignment>> {
-        let target = self.placer.targets.at_mut(cluster);
+        let target = self.cycle.placer.targets.at_mut(cluster);
         let shapes = target.shapes(gang, ModelOrder::InOrder, Some(workload));
         let fit_on = |capacity: &mut FreeCapacity| match fit(capacity, access, &shapes, &BestFit) {
             Fit::Fits(assignments, _) => Some(assignments),
             Fit::No | Fit::NotFound => None,
         };
-        self.review.victim_work += 3 + target.nodes().len() / 256;
-        // A survey outside the window is too expensive to make on the off chance.
-        if !self.review.covers(cluster) && !self.review.surveys.contains_key(&cluster) {
-            fit_on(&mut target.free_capacity)?;
-        }
-        self.survey(cluster);
-        let outlook = &mut self.review.surveys.get_mut(&cluster)?.outlook;
-        outlook.set_marks(self.placer.targets.at(cluster).free_capacity.marks());
+        self.surveys.work += 3 + target.nodes().len() / 256;
+        let outlook = &mut self.surveys.all.get_mut(&cluster)?.outlook;
+        outlook.set_marks(self.cycle.placer.targets.at(cluster).free_capacity.marks());
         fit_on(outlook)
     }
 
@@ -329,13 +325,13 @@ impl<'a> SchedulingPass<'a> {
         pick: &Pick<'a>,
         gang: &[GroupNeed],
     ) -> Option<Vec<GroupAssignment>> {
-        let PlanContext { state, now } = self.context;
+        let PlanContext { state, now } = self.cycle.context;
         let Pick { workload: owner, cluster, .. } = *pick;
-        let target = self.placer.targets.at(cluster);
-        let rights = &Rights::new(state, &self.ledger, search.request.workload, false, now);
+        let target = self.cycle.placer.targets.at(cluster);
+        let rights = &Rights::new(state, &self.cycle.ledger, search.request.workload, false, now);
         let scope = Some(Scope { other_pools: true, only_attempts: true, ignores_quota: true, ..Scope::default() });
         let query = Query { rights, scope, owner, gang, access: &search.access, target, cluster };
-        let set = query.run(&mut self.review.surveys, &mut self.review.victim_work).ok()?;
+        let set = query.run(&mut self.surveys.all, &mut self.surveys.work)?;
         self.add_borrowers(search, set.victims).then_some(set.assignments)
     }
 }

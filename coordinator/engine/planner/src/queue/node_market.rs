@@ -7,8 +7,8 @@ use std::ops::Range;
 
 use itertools::Itertools;
 
-use super::SchedulingPass;
 use super::request::PlacementRequest;
+use super::scale_up::ScaleSearch;
 use crate::autoscaling::{PossibleFleet, members, needs_gpus};
 use crate::placement::evaluation::{ClusterSearch, FeasibleCluster};
 use crate::placement::free_capacity::{FreeCapacity, ReservationId};
@@ -86,14 +86,14 @@ impl Market<'_, '_> {
     }
 }
 
-impl<'a> SchedulingPass<'a> {
+impl<'a> ScaleSearch<'a> {
     /// Closes the nodes of a fleet that are not real.
     pub(super) fn market<'f>(&mut self, fleet: &'f PossibleFleet<'a>) -> Market<'f, 'a> {
         let mut clusters: Vec<(usize, Vec<usize>)> = vec![];
         for (index, stock) in fleet.inventory.stocks.iter().enumerate() {
-            let Some(cluster) = self.placer.targets.index_of(&stock.cluster.info.name) else { continue };
+            let Some(cluster) = self.cycle.placer.targets.index_of(&stock.cluster.info.name) else { continue };
             let rows = fleet.incoming[index].clone().chain(fleet.offered[index].clone());
-            close(&mut self.placer.targets.at_mut(cluster).free_capacity, rows);
+            close(&mut self.cycle.placer.targets.at_mut(cluster).free_capacity, rows);
             match clusters.last_mut().filter(|(last, _)| *last == cluster) {
                 Some((_, stocks)) => stocks.push(index),
                 None => clusters.push((cluster, vec![index])),
@@ -110,8 +110,8 @@ impl<'a> SchedulingPass<'a> {
         request: &PlacementRequest<'a>,
         gang: &[GroupNeed],
     ) -> Vec<Quote> {
-        let waste = &self.placer.waste_model;
-        let target = self.placer.targets.at_mut(cluster);
+        let waste = &self.cycle.placer.waste_model;
+        let target = self.cycle.placer.targets.at_mut(cluster);
         if !request.permits(target) {
             return vec![];
         }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::workload::{GroupNeed, Preemptible};
 
-use super::SchedulingPass;
+use super::cycle::Cycle;
 use super::request::PlacementRequest;
 use super::survey::on_rows;
 use crate::placement::evaluation::{FeasibleCluster, evaluate_on};
@@ -28,7 +28,7 @@ impl NonPreemptibleRows {
     }
 }
 
-impl<'a> SchedulingPass<'a> {
+impl<'a> Cycle<'a> {
     /// Returns a place for a non-preemptible gang beside others of its kind, if that is as good as `best` apart from waste.
     pub(super) fn beside_non_preemptible(
         &mut self,

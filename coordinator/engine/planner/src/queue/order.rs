@@ -27,6 +27,15 @@ pub(super) struct Queued<'a> {
     pub(super) class: &'a EquivalenceClass,
 }
 
+/// The workload that a round visits next.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Next {
+    /// The rest of the workload's class may get capacity.
+    SameClass,
+    /// It has to wait like the workload.
+    OtherClass,
+}
+
 /// The rank of a pool among those with queued workloads. The lowest is next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct PoolRank {
@@ -49,13 +58,20 @@ impl PoolRank {
     }
 }
 
+/// The first workloads of some classes of one pool, in the order of its queue.
+pub(super) type Heads<'a> = Vec<(QueueKey, &'a EquivalenceClass)>;
+
+pub(super) fn all_heads(classes: &PoolClasses) -> Heads<'_> {
+    classes.heads.iter().map(|(key, class)| (*key, &**class)).collect()
+}
+
 /// The workloads of a pool, or of one of its users, that have yet to be visited.
 #[derive(Default)]
 struct Lane<'a> {
     standing: Standing,
     /// The first workloads of classes, the next one last.
     heads: Vec<(QueueKey, &'a EquivalenceClass)>,
-    /// Further workloads of classes.
+    /// The workloads that were added during the round.
     followers: BTreeMap<QueueKey, &'a EquivalenceClass>,
 }
 
@@ -86,14 +102,10 @@ struct PoolQueue<'a> {
 }
 
 impl<'a> PoolQueue<'a> {
-    fn new(pool: &PoolName, classes: &'a PoolClasses, users: &Users<'_>) -> Self {
-        let heads = classes.heads.iter().rev().map(|(key, class)| (*key, &**class));
+    fn new(pool: &PoolName, classes: &'a PoolClasses, mut heads: Heads<'a>, users: &Users<'_>) -> Self {
+        heads.reverse();
         if !users.share(pool) {
-            return Self {
-                classes,
-                current: Lane { heads: heads.collect(), ..Lane::default() },
-                others: BTreeMap::new(),
-            };
+            return Self { classes, current: Lane { heads, ..Lane::default() }, others: BTreeMap::new() };
         }
         let mut lanes: BTreeMap<&Tenant, Lane<'a>> = BTreeMap::new();
         for (key, class) in heads {
@@ -127,17 +139,18 @@ pub(super) struct PoolQueues<'a> {
 }
 
 impl<'a> PoolQueues<'a> {
-    /// Begins a round for the pools whose index `takes_part` accepts.
+    /// Begins a round with the classes that `heads_of` returns for each pool and its index.
     pub(super) fn new(
         state: &'a State,
         ledger: &Ledger<'_>,
         users: &Users<'_>,
         balances: Option<Rc<Balances>>,
-        takes_part: impl Fn(usize) -> bool,
+        mut heads_of: impl FnMut(usize, &'a PoolClasses) -> Heads<'a>,
     ) -> Self {
         let mut all = Self { queues: vec![], order: BTreeSet::new(), state, balances };
         for (index, (pool, classes)) in state.indices.equivalence_classes.by_pool().enumerate() {
-            let queue = takes_part(index).then(|| PoolQueue::new(pool, classes, users));
+            let heads = heads_of(index, classes);
+            let queue = (!heads.is_empty()).then(|| PoolQueue::new(pool, classes, heads, users));
             let rank = queue.as_ref().map(|_| PoolRank::of(state, ledger, all.balances.as_deref(), pool));
             all.order.extend(rank.map(|rank| (rank, index)));
             all.queues.push(queue);
@@ -152,6 +165,13 @@ impl<'a> PoolQueues<'a> {
                 return Some(Queued { pool, position, class });
             }
             self.order.pop_first();
+        }
+    }
+
+    /// Adds another class of the last workload's pool and user.
+    pub(super) fn add_class(&mut self, Queued { pool, position, class }: Queued<'a>) {
+        if let Some(queue) = &mut self.queues[pool] {
+            queue.current.followers.insert(position, class);
         }
     }
 

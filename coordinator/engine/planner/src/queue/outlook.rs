@@ -5,9 +5,11 @@ use std::collections::BTreeSet;
 use protocol::ids::{PoolName, UnixMs};
 use protocol::workload::Preemptible;
 
-use super::SchedulingPass;
 use super::order::Queued;
 use super::reservations::ReservationAccess;
+use super::search::Search;
+use super::step::Step;
+use super::waits::Explainer;
 use crate::quota::ledger::NOTHING;
 use crate::state::reasons::{Borrower, WaitDetail, WaitRule, Waiting};
 use crate::state::usage::total;
@@ -23,33 +25,32 @@ pub(super) struct ComingPreemption<'a> {
     pools: BTreeSet<&'a PoolName>,
 }
 
-impl<'a> SchedulingPass<'a> {
-    pub(super) fn pool_index(&self, pool: &PoolName) -> Option<usize> {
-        self.pools.binary_search_by(|queue| queue.name.cmp(pool)).ok()
-    }
-
+impl<'a> Explainer<'_, 'a> {
     /// Searches for a gang's victims as if its reclaim delay were over. That is too slow for whole queues.
     pub(super) fn coming_preemption(
         &mut self,
         gang: &'a QueueEntry,
         position: QueueKey,
     ) -> Option<ComingPreemption<'a>> {
-        let pool = self.pool_index(&gang.class.pool)?;
-        let ripe_at = self.reclaims_from(pool, gang);
-        if ripe_at <= self.context.now || self.placed.contains(&gang.uid) || self.claims.of(gang.uid).is_some() {
+        let pool = self.cycle.pool_index(&gang.class.pool)?;
+        let ripe_at = self.cycle.reclaims_from(pool, gang);
+        if ripe_at <= self.cycle.context.now
+            || self.cycle.decisions.placed.contains(&gang.uid)
+            || self.cycle.claims.of(gang.uid).is_some()
+        {
             return None;
         }
-        let request = self.request(gang).ok()?;
-        if self.could_strand_gang_ahead(&request) {
+        let request = self.cycle.request(gang).ok()?;
+        if self.cycle.could_strand_gang_ahead(&request) {
             return None;
         }
-        let is_within = self.ledger.is_entitled_to(&gang.class.pool, &request.needs, &NOTHING);
-        if !is_within && !self.pools[pool].gives_way {
+        let is_within = self.cycle.ledger.is_entitled_to(&gang.class.pool, &request.needs, &NOTHING);
+        if !is_within && !self.cycle.pools[pool].gives_way {
             return None;
         }
-        self.survey_window();
         let queued = Queued { pool, position, class: &gang.class };
-        let set = self.avoiding(&request, |pass| pass.find_room(queued, &request, is_within, true))?;
+        let set = Search::new(self.cycle, self.surveys)
+            .avoiding(&request, |search| search.find_room(queued, &request, is_within, true))?;
         let rule = match set.protected_until().filter(|until| *until > ripe_at) {
             Some(until) => WaitRule::MinRunTime { until },
             None => WaitRule::ReclaimDelay { until: ripe_at },
@@ -60,22 +61,22 @@ impl<'a> SchedulingPass<'a> {
 
     /// Returns the further rules that decide when a gang starts. `turn` is when it gets one.
     pub(super) fn details(&mut self, gang: &'a QueueEntry, waiting: &Waiting, turn: Option<UnixMs>) -> Vec<WaitDetail> {
-        let kept_until = self.claims.of(gang.uid).and_then(|claim| claim.stored.kept_until);
+        let kept_until = self.cycle.claims.of(gang.uid).and_then(|claim| claim.stored.kept_until);
         let mut details = Vec::from_iter(kept_until.map(|until| WaitDetail::KeepsNodes { until }));
         details.extend(turn.map(|at| WaitDetail::Turn { at }));
-        let Ok(request) = self.request(gang) else { return details };
+        let Ok(request) = self.cycle.request(gang) else { return details };
         if request.admission.may_backfill()
-            && self.reservations.widens(&request.backfill_access, &ReservationAccess::ALL)
+            && self.cycle.reservations.widens(&request.backfill_access, &ReservationAccess::ALL)
         {
             let mut fits = |access: &ReservationAccess| {
-                self.evaluate_clusters(&request, &request.gang, access).feasible().next().is_some()
+                self.cycle.evaluate_clusters(&request, &request.gang, access).feasible().next().is_some()
             };
             details.extend(
                 (fits(&ReservationAccess::ALL) && !fits(&request.backfill_access)).then_some(WaitDetail::CannotSave),
             );
         }
         if waiting.rule == Some(WaitRule::NoVictims) {
-            let clusters = self.placer.targets.values().filter(|target| request.permits(target));
+            let clusters = self.cycle.placer.targets.values().filter(|target| request.permits(target));
             let firm = clusters.flat_map(|target| target.live()).filter(|(workload, attempt)| {
                 workload.spec.preemptible == Preemptible::No && total(&attempt.placement).gpu_milli > 0
             });
@@ -97,19 +98,20 @@ impl<'a> SchedulingPass<'a> {
             lent.retain(|borrower| pools.contains(&borrower.pool));
             return Some(rule);
         }
-        if let Some(earmark) = self.earmarks.all.get(&gang.uid) {
+        if let Some(earmark) = self.cycle.earmarks.all.get(&gang.uid) {
             return Some(WaitRule::MinRunTime { until: earmark.until }).filter(|_| !earmark.is_turn);
         }
-        let pool = self.pool_index(&gang.class.pool).filter(|_| !lent.is_empty())?;
-        let until = self.reclaims_from(pool, gang);
-        if until > self.context.now && self.focus.is_none() {
+        let pool = self.cycle.pool_index(&gang.class.pool).filter(|_| !lent.is_empty())?;
+        let until = self.cycle.reclaims_from(pool, gang);
+        if until > self.cycle.context.now && self.cycle.focus.is_none() {
             return Some(WaitRule::ReclaimDelay { until });
         }
         // The victims of the gangs ahead may leave room for one that can be backfilled.
-        let may_follow = !self.pools[pool].earmarked.is_empty() && gang.class.preemptible == Preemptible::Yes;
-        if let Some(until) = self.earmarks.all.values().map(|earmark| earmark.until).min().filter(|_| may_follow) {
+        let may_follow = !self.cycle.pools[pool].earmarked.is_empty() && gang.class.preemptible == Preemptible::Yes;
+        if let Some(until) = self.cycle.earmarks.all.values().map(|earmark| earmark.until).min().filter(|_| may_follow)
+        {
             return Some(WaitRule::MinRunTime { until });
         }
-        (self.focus.is_some() || self.review.is_complete()).then_some(WaitRule::NoVictims)
+        (self.cycle.focus.is_some() || self.surveys.covers_all()).then_some(WaitRule::NoVictims)
     }
 }

@@ -1,99 +1,82 @@
 //! Decides quickly whether a search for victims could help a blocked gang, and from when on. On a full fleet it
-//! can't for nearly all of them, and they must not use up the budget of the others.
-
-use std::sync::Arc;
+//! can't for nearly all of them.
 
 use protocol::ids::UnixMs;
 use protocol::pool::{Resource, WithinPool};
 
+use super::PlanContext;
 use super::order::Queued;
 use super::request::PlacementRequest;
 use super::room::View;
+use super::search::Search;
 use super::survey::Survey;
-use super::{PlanContext, SchedulingPass};
 use crate::level::Level;
 use crate::quota::ledger::{Ledger, NOTHING};
 use crate::quota::reclaim::{Rights, is_gpu};
+use crate::state::EquivalenceClass;
 use crate::state::attained_service::step;
-use crate::state::{EquivalenceClass, QueueEntry};
 
-impl<'a> SchedulingPass<'a> {
-    /// Returns the end of a gang's reclaim delay. The delays of a pool's gangs run side by side.
-    pub(super) fn reclaims_from(&self, pool: usize, gang: &QueueEntry) -> UnixMs {
-        let PlanContext { state, now } = self.context;
-        if gang.is_retry && state.workload(&gang.key).is_some_and(|gang| gang.keeps_nodes_until(now).is_some()) {
-            return gang.since;
-        }
-        let delay_ms =
-            state.pools.reclaim_after(&gang.class.pool).map_or(self.memory.reclaim_after_ms, |delay| delay.0);
-        let of_pool = self.pools[pool].blocked_since;
-        let blocked = self.memory.blocked_since(gang.uid).map_or(of_pool, |own| own.min(of_pool));
-        blocked.max(gang.since).plus(delay_ms)
-    }
-
-    /// Returns whether the budget allows a search for a gang.
-    pub(super) fn has_search(&mut self, gang: &QueueEntry) -> bool {
-        self.focus.is_some_and(|focus| Arc::ptr_eq(&focus.class, &gang.class)) || self.review.may_search(gang)
-    }
-
-    pub(super) fn has_backfills_under_review(&mut self, request: &PlacementRequest<'a>) -> bool {
-        if !self.has_backfills(request) {
+impl<'a> Search<'_, 'a> {
+    pub(super) fn has_running_backfills(&mut self, request: &PlacementRequest<'a>) -> bool {
+        if !self.cycle.has_backfills(request) {
             return false;
         }
-        self.survey_window();
-        self.review.surveys.values().any(|survey| survey.candidates.have_bypassed(request.workload.uid))
+        self.survey_fleet();
+        self.surveys.all.values().any(|survey| survey.candidates.have_bypassed(request.workload.uid))
     }
 
     /// Returns false if a search in this plan would certainly not get a gang a claim, or is not due.
     pub(super) fn may_get_claim(&mut self, queued: Queued<'a>, is_within: bool) -> bool {
-        if !self.review.is_open() && !self.focus.is_some_and(|focus| std::ptr::eq(&*focus.class, queued.class)) {
-            return false;
-        }
-        self.survey_window();
+        self.survey_fleet();
         let Queued { class, position, .. } = queued;
         let (at_once, after_delay) =
-            if self.pools[queued.pool].gives_way { self.has_own_victims(queued) } else { (false, false) };
-        let outlook = View::Outlook(&self.review.surveys);
-        let version = self.decisions();
+            if self.cycle.pools[queued.pool].gives_way { self.has_own_victims(queued) } else { (false, false) };
+        let outlook = View::Outlook(&self.surveys.all);
+        let version = self.cycle.version();
         let at_once = at_once
             || (is_within
-                && self.rooms.of((class, position), &mut self.placer.targets, outlook, version).may_hold(class));
+                && self
+                    .cycle
+                    .rooms
+                    .of((class, position), &mut self.cycle.placer.targets, outlook, version)
+                    .may_hold(class));
         if let Some(at) = self.next_step_at(queued) {
-            self.plan_again_at(at);
+            self.cycle.plan_again_at(at);
         }
-        let may_reclaim = |pass: &mut Self| pass.may_fit_without_borrowers(queued) || pass.lacks_reserved_model(class);
+        let may_reclaim = |step: &mut Self| step.may_fit_without_borrowers(queued) || step.lacks_reserved_model(class);
         if !(at_once || after_delay || (is_within && may_reclaim(self))) {
             return false;
         }
-        let Some(gang) = self.entry(queued) else { return false };
-        let ripe_at = self.reclaims_from(queued.pool, gang);
-        if ripe_at > self.context.now {
-            self.plan_again_at(ripe_at);
+        let Some(gang) = self.cycle.entry(queued) else { return false };
+        let ripe_at = self.cycle.reclaims_from(queued.pool, gang);
+        if ripe_at > self.cycle.context.now {
+            self.cycle.plan_again_at(ripe_at);
         }
         // The workloads behind these may be due although they are not.
-        let is_special = gang.is_retry || self.earmarks.all.contains_key(&gang.uid);
-        is_special || ((at_once || ripe_at <= self.context.now) && self.has_search(gang))
+        let is_special = gang.is_retry || self.cycle.earmarks.all.contains_key(&gang.uid);
+        is_special || at_once || ripe_at <= self.cycle.context.now
     }
 
     /// Returns when the next attempt of a gang's pool may give way for its attained service.
     fn next_step_at(&self, queued: Queued<'a>) -> Option<UnixMs> {
-        let surveys = self.review.surveys.values().filter(|_| self.pools[queued.pool].gives_way);
+        let surveys = self.surveys.all.values().filter(|_| self.cycle.pools[queued.pool].gives_way);
         surveys.filter_map(|survey| survey.candidates.of_pool(&queued.class.pool)?.next_step_at).min()
     }
 
     /// Returns the GPU model of a gang that is within its pool's reservation of that model.
     fn reserved_model(&self, class: &EquivalenceClass) -> Option<Resource> {
-        let spec = self.context.state.pools.spec(&class.pool).filter(|_| self.context.state.level >= Level(8))?;
+        let spec =
+            self.cycle.context.state.pools.spec(&class.pool).filter(|_| self.cycle.context.state.level >= Level(8))?;
         let [model] = &class.gang.iter().find(|group| group.each.gpu_milli > 0)?.skus[..] else { return None };
         let model = Resource::Model(model.clone());
-        let wanted = self.ledger.will_hold(&class.pool, &model).saturating_add(class.total.gpu_milli);
+        let wanted = self.cycle.ledger.will_hold(&class.pool, &model).saturating_add(class.total.gpu_milli);
         (wanted <= spec.quota(&model).reservation).then_some(model)
     }
 
     /// Returns false if no idle GPUs of its model can keep such a gang from its reservation.
     fn lacks_reserved_model(&self, class: &EquivalenceClass) -> bool {
-        let is_idle = |model| self.placer.targets.values().any(|target| target.initially_free().of(&model) > 0);
-        self.placer.targets.len() > 1 && self.reserved_model(class).is_some_and(is_idle)
+        let is_idle = |model| self.cycle.placer.targets.values().any(|target| target.initially_free().of(&model) > 0);
+        self.cycle.placer.targets.len() > 1 && self.reserved_model(class).is_some_and(is_idle)
     }
 
     /// Returns true if a gang is within its pool's reservation, and what pools have borrowed may not get it that:
@@ -101,29 +84,30 @@ impl<'a> SchedulingPass<'a> {
     /// - Idle GPUs of its model, in clusters that it may not use, raise the entitlements of others.
     /// - A borrower has shares of GPUs, so it may have to give up more than it has borrowed before a whole one is free.
     pub(super) fn needs_its_reservation(&self, request: &PlacementRequest<'a>) -> bool {
-        let PlanContext { state, now } = self.context;
+        let PlanContext { state, now } = self.cycle.context;
         let is_idle_elsewhere = |model: Resource| {
-            self.placer
+            self.cycle
+                .placer
                 .targets
                 .values()
                 .any(|target| target.initially_free().of(&model) > 0 && !request.permits(target))
         };
-        let mut pools = self.review.surveys.values().flat_map(|survey| &survey.candidates.pools);
+        let mut pools = self.surveys.all.values().flat_map(|survey| &survey.candidates.pools);
         self.reserved_model(request.class).is_some_and(is_idle_elsewhere)
             || (state.level >= Level(8)
                 && pools.any(|pool| pool.borrows && pool.has_shares)
-                && Rights::new(state, &self.ledger, request.workload, false, now).is_guaranteed)
+                && Rights::new(state, &self.cycle.ledger, request.workload, false, now).is_guaranteed)
     }
 
     /// Returns whether a gang's pool may have victims for it at once, and after the reclaim delay.
     fn has_own_victims(&self, queued: Queued<'a>) -> (bool, bool) {
-        let PlanContext { state, now } = self.context;
+        let PlanContext { state, now } = self.cycle.context;
         let class = queued.class;
-        let own = || self.review.surveys.values().filter_map(|survey| survey.candidates.of_pool(&class.pool));
+        let own = || self.surveys.all.values().filter_map(|survey| survey.candidates.of_pool(&class.pool));
         let by_priority =
             || state.pools.spec(&class.pool).is_some_and(|spec| spec.preemption_within == WithinPool::ByPriority);
         let is_shorter = |longest: u64| {
-            let gang = self.entry(queued).and_then(|entry| state.workload(&entry.key));
+            let gang = self.cycle.entry(queued).and_then(|entry| state.workload(&entry.key));
             gang.is_some_and(|gang| step(gang.length(now)) < longest)
         };
         (
@@ -134,12 +118,12 @@ impl<'a> SchedulingPass<'a> {
     }
 
     fn may_fit_without_borrowers(&mut self, Queued { class, position, .. }: Queued<'a>) -> bool {
-        let version = self.decisions();
-        let surveys = &self.review.surveys;
-        let ledger = &self.ledger;
+        let version = self.cycle.version();
+        let surveys = &self.surveys.all;
+        let ledger = &self.cycle.ledger;
         // Both only shrink, so the bound need not follow each of a thousand preemptions.
-        self.review.borrowed.take_if(|(as_of, ..)| version > *as_of + 16);
-        let (_, gpus, has_others) = *self.review.borrowed.get_or_insert_with(|| {
+        self.surveys.borrowed.take_if(|(as_of, ..)| version > *as_of + 16);
+        let (_, gpus, has_others) = *self.surveys.borrowed.get_or_insert_with(|| {
             let pools = || surveys.values().flat_map(|survey| &survey.candidates.pools);
             let mut others = ledger.divided.iter().filter(|resource| !is_gpu(resource));
             let has_others = others.any(|resource| pools().any(|pool| ledger.will_exceed(pool.name, resource)));
@@ -147,7 +131,11 @@ impl<'a> SchedulingPass<'a> {
         });
         let is_borrowed = if class.total.gpu_milli == 0 { has_others } else { class.total.gpu_milli <= gpus };
         is_borrowed
-            && self.rooms.of((class, position), &mut self.placer.targets, View::Reclaimable(surveys), 0).may_hold(class)
+            && self
+                .cycle
+                .rooms
+                .of((class, position), &mut self.cycle.placer.targets, View::Reclaimable(surveys), 0)
+                .may_hold(class)
     }
 }
 

@@ -1,19 +1,24 @@
 //! A queued workload with everything that decides where it may go.
 
 use std::borrow::Cow;
+use std::cell::OnceCell;
 use std::sync::Arc;
 
 use protocol::ids::{ClusterName, WorkloadName};
 use protocol::pool::Amounts;
+use protocol::sku::Sku;
 use protocol::workload::{Framework, GroupNeed, Preemptible};
 
-use super::SchedulingPass;
+use super::PlanContext;
+use super::cycle::Cycle;
 use super::reservations::ReservationAccess;
+use crate::capacity::Capacity;
 use crate::placement::architecture::with_architecture;
 use crate::placement::avoidance::fits_elsewhere;
-use crate::placement::clusters::TargetCluster;
+use crate::placement::clusters::{TargetCluster, TargetClusters};
 use crate::placement::gpu_taints::off_gpu_nodes;
 use crate::placement::obstacles::obstacle_to_cluster;
+use crate::quarantine::TenantQuarantines;
 use crate::quota::admission::AdmissionRequest;
 use crate::requirements::Requirements;
 use crate::state::reasons::WaitCause;
@@ -65,6 +70,34 @@ impl PlacementRequest<'_> {
     }
 }
 
+/// The properties of the fleet that requests depend on.
+pub(super) struct RequestInputs {
+    /// Whether any cluster has Arm nodes.
+    has_arm: bool,
+    /// Whether any cluster has nodes that are tainted for GPUs.
+    has_gpu_taints: bool,
+    /// Whether any cluster reports its scheduling facts.
+    has_facts: bool,
+    pub(super) quarantines: TenantQuarantines,
+    /// The fleet's whole GPU models; computed on first use.
+    pub(super) models: OnceCell<Vec<Sku>>,
+    /// True if the cycle decides on requests for nodes, and binds nothing.
+    pub(super) is_scaling: bool,
+}
+
+impl RequestInputs {
+    pub(super) fn new(context: PlanContext<'_>, capacity: &Capacity, targets: &TargetClusters<'_>) -> Self {
+        Self {
+            has_arm: targets.values().any(|target| target.profiles().has_arm()),
+            has_gpu_taints: targets.values().any(|target| target.profiles().has_gpu_taints()),
+            has_facts: targets.values().any(|target| target.facts().is_some()),
+            quarantines: TenantQuarantines::of(context.state, capacity, context.now),
+            models: OnceCell::new(),
+            is_scaling: false,
+        }
+    }
+}
+
 /// Identifies an equivalence class by its address: each exists once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ClassId(usize);
@@ -75,7 +108,7 @@ impl ClassId {
     }
 }
 
-impl<'a> SchedulingPass<'a> {
+impl<'a> Cycle<'a> {
     /// Collects what decides where a workload may go.
     ///
     /// # Errors
@@ -108,25 +141,31 @@ impl<'a> SchedulingPass<'a> {
         let targets = &mut self.placer.targets;
         let cluster = companion.as_ref().map(|(_, cluster)| cluster);
         let selecting =
-            self.has_arm.then(|| with_architecture(targets, &requirements, framework, &class.gang, cluster));
+            self.inputs.has_arm.then(|| with_architecture(targets, &requirements, framework, &class.gang, cluster));
         let gang = selecting.flatten().map_or(Cow::Borrowed(&class.gang[..]), Cow::Owned);
         let narrowed = self
+            .inputs
             .has_gpu_taints
             .then(|| off_gpu_nodes(targets, &requirements, framework, &gang, cluster, self.context.now));
-        let is_repelled =
-            self.has_facts && targets.values().any(|target| !target.repulsions(workload, &class.gang).is_empty());
+        let is_repelled = self.inputs.has_facts
+            && targets.values().any(|target| !target.repulsions(workload, &class.gang).is_empty());
         let mut avoids = workload.avoids(self.context.now);
         let is_typical = avoids.is_empty() && !is_repelled;
-        if self.is_scaling {
+        if self.inputs.is_scaling {
             // A first failure may be chance, such as a restart of the agent. A minute's wait costs less than new nodes.
             let is_lasting = |avoided: &Avoided| avoided.failures > 1 || avoided.is_refusal;
             avoids.nodes.values_mut().for_each(|nodes| nodes.retain(|_, avoided| is_lasting(avoided)));
         }
-        self.quarantines.add_to(&mut avoids, workload);
+        self.inputs.quarantines.add_to(&mut avoids, workload);
         let position = QueueKey::of(workload);
         let end = self.reservations.expected_end(self.context, workload);
         let access = self.reservations.access(self.leads_pool(class, position).then_some(&class.pool), end);
-        let is_ahead_of = |gang: &Workload| gang.pool == class.pool && position <= QueueKey::of(gang);
+        // In a fair-share pool an earlier submission goes before the pool's first gang only if its user does.
+        let is_outranked = |gang: &Workload| {
+            self.users.share(&class.pool) && self.reservations.of(gang).is_some() && !self.leads_pool(class, position)
+        };
+        let is_ahead_of =
+            |gang: &Workload| gang.pool == class.pool && position <= QueueKey::of(gang) && !is_outranked(gang);
         let is_free = |id, gang: &Workload| is_ahead_of(gang) || access.lists(id);
         let closed = self.reservations.closed_to(self.context, workload, is_free);
         let access = access.without(&closed);
@@ -183,34 +222,6 @@ impl<'a> SchedulingPass<'a> {
     /// Returns the request of a workload if it is ready to be placed.
     pub(super) fn request_of(&mut self, workload: &Workload) -> Option<PlacementRequest<'a>> {
         self.request(self.context.state.queue_entry(&workload.pool, QueueKey::of(workload))?).ok()
-    }
-
-    /// Calls `search` while the places are marked where a workload failed recently. If it could run nowhere else, it
-    /// takes them last instead of avoiding them, except for refused nodes.
-    pub(super) fn avoiding<T>(&mut self, request: &PlacementRequest<'a>, search: impl FnOnce(&mut Self) -> T) -> T {
-        self.avoiding_only(request, &request.avoids, search)
-    }
-
-    /// Does the same with other places than its own.
-    pub(super) fn avoiding_only<T>(
-        &mut self,
-        request: &PlacementRequest<'a>,
-        avoids: &AvoidedPlaces,
-        search: impl FnOnce(&mut Self) -> T,
-    ) -> T {
-        if avoids.is_empty() {
-            return search(self);
-        }
-        self.placer.targets.values_mut().for_each(|target| target.avoid(avoids));
-        if !self.could_ever_fit(request) {
-            self.placer.targets.values_mut().for_each(TargetCluster::avoid_less);
-        }
-        let result = search(self);
-        // The search may have moved the reservation of the workload's pool.
-        let own = self.reservations.id_of(&request.class.pool);
-        self.placer.targets.values_mut().for_each(|target| target.avoid_nothing(Some(own)));
-        self.reservations.mark(&mut self.placer.targets, own);
-        result
     }
 
     /// Returns whether a gang would fit somewhere once all attempts have ended.

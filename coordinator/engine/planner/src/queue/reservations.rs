@@ -44,6 +44,18 @@ impl ActiveReservation<'_> {
     fn stops_at(&self) -> Option<UnixMs> {
         self.preempts_at.or(self.backfill_until)
     }
+
+    fn limit_backfill(&mut self, until: UnixMs) {
+        if self.stops_at().is_none_or(|at| until < at) {
+            self.backfill_until = self.backfill_until.min(Some(until));
+            self.preempts_at = Some(until);
+        }
+    }
+
+    /// Returns true if it would stop a backfill that has saved or finished only at this time, or never.
+    fn is_closed_until(&self, progress_at: Option<UnixMs>) -> bool {
+        progress_at.is_none_or(|progress_at| self.stops_at().is_some_and(|at| progress_at > at))
+    }
 }
 
 /// The reservations of a plan.
@@ -170,8 +182,8 @@ impl<'a> ActiveReservations<'a> {
             // A node has only one mark, so its reservation also has to tell when the earmark stops backfills.
             for row in rows.iter().filter(|row| target.free_capacity.on_node(**row).all.gpu_milli > 0) {
                 let covering = target.free_capacity.reserved_for(*row).and_then(|id| self.all.get_mut(&id));
-                if let Some(active) = covering.filter(|active| active.stops_at().is_none_or(|at| earmark.until < at)) {
-                    active.preempts_at = Some(earmark.until);
+                if let Some(active) = covering {
+                    active.limit_backfill(earmark.until);
                 }
             }
             rows.retain(|row| target.free_capacity.reserved_for(*row).is_none());
@@ -202,9 +214,13 @@ impl<'a> ActiveReservations<'a> {
         self.pools.partition_point(|other| *other < pool) as ReservationId
     }
 
+    pub(super) fn in_pool(&self, pool: &PoolName) -> Option<&ActiveReservation<'a>> {
+        self.all.get(&self.id_of(pool))
+    }
+
     /// Returns the gang that has a pool's reservation.
     pub(super) fn holder_in(&self, pool: &PoolName) -> Option<&'a Workload> {
-        self.all.get(&self.id_of(pool)).map(|active| active.holder)
+        self.in_pool(pool).map(|active| active.holder)
     }
 
     pub(super) fn holders(&self) -> impl Iterator<Item = &'a Workload> {
@@ -213,7 +229,7 @@ impl<'a> ActiveReservations<'a> {
 
     /// Returns a workload's reservation.
     pub(super) fn of(&self, workload: &Workload) -> Option<&ActiveReservation<'a>> {
-        self.all.get(&self.id_of(&workload.pool)).filter(|active| active.holder.uid == workload.uid)
+        self.in_pool(&workload.pool).filter(|active| active.holder.uid == workload.uid)
     }
 
     /// Adds the reservation of a pool that has none.
@@ -228,8 +244,15 @@ impl<'a> ActiveReservations<'a> {
     /// a condition.
     pub(super) fn limit_backfill(&mut self, pool: &PoolName, until: UnixMs) {
         if let Some(active) = self.all.get_mut(&self.id_of(pool)) {
-            active.backfill_until = active.backfill_until.min(Some(until));
-            active.preempts_at = Some(until);
+            active.limit_backfill(until);
+        }
+    }
+
+    /// Notes that the holder of a pool's reservation is expected sooner than at first, or at an unknown time.
+    pub(super) fn expect_start(&mut self, pool: &PoolName, start: Option<UnixMs>) {
+        if let Some(active) = self.all.get_mut(&self.id_of(pool)) {
+            active.backfill_until = active.backfill_until.min(start);
+            active.preempts_at.take_if(|at| start.is_some_and(|start| start <= *at));
         }
     }
 
@@ -275,12 +298,20 @@ impl<'a> ActiveReservations<'a> {
         is_free: impl Fn(ReservationId, &Workload) -> bool,
     ) -> BTreeSet<ReservationId> {
         let time = LazyCell::new(|| time_to_progress(context.state, workload));
-        let is_closed = |active: &ActiveReservation<'_>| match (*time, active.stops_at()) {
-            (None, _) => true,
-            (Some(ms), at) => at.is_some_and(|at| context.now.plus(ms) > at),
-        };
+        let is_closed = |active: &ActiveReservation<'_>| active.is_closed_until(time.map(|ms| context.now.plus(ms)));
         let all = self.all.iter().chain(&self.earmarked).filter(|(id, active)| !is_free(**id, active.holder));
         all.filter(|(_, active)| is_closed(active)).map(|(id, _)| *id).collect()
+    }
+
+    /// Returns the gang that would stop a backfill on the nodes with a mark before `progress_at`.
+    pub(super) fn closer(&self, id: ReservationId, progress_at: Option<UnixMs>) -> Option<&'a Workload> {
+        let active = self.all.get(&id).or_else(|| self.earmarked.get(&id))?;
+        active.is_closed_until(progress_at).then_some(active.holder)
+    }
+
+    /// Returns the number of reservations and marked earmarks.
+    pub(super) fn len(&self) -> usize {
+        self.all.len() + self.earmarked.len()
     }
 
     /// Returns when the first gang is expected to start.

@@ -9,100 +9,86 @@
 use std::borrow::Cow;
 
 use itertools::Itertools;
-use protocol::ids::UnixMs;
 use protocol::resources::Resources;
 use protocol::workload::GroupNeed;
 
-use super::SchedulingPass;
+use super::cycle::Cycle;
 use super::earliest_start::{EarliestStart, earliest_start, earliest_start_on_reserved};
 use super::order::Queued;
 use super::request::PlacementRequest;
 use super::reservations::ActiveReservation;
 use super::room::View;
+use super::search::{Search, Surveys};
 use crate::placement::clusters::{ModelOrder, TargetCluster};
 use crate::placement::price::affordable_gangs;
-use crate::quota::admission::ReservedQuota;
 use crate::state::planner_memory::Reservation;
 
-impl<'a> SchedulingPass<'a> {
+pub(super) struct Reserver<'p, 'a> {
+    pub(super) cycle: &'p mut Cycle<'a>,
+    pub(super) surveys: &'p mut Surveys<'a>,
+}
+
+impl<'a> Reserver<'_, 'a> {
     /// Makes a gang the first of its pool, in place of any other.
     pub(super) fn reserve(&mut self, queued: Queued<'a>, request: &PlacementRequest<'a>, is_blocked: bool) {
         let workload = request.workload;
         if is_blocked {
-            self.next.blocked.insert(workload.uid, self.memory.blocked_since(workload.uid).unwrap_or(self.context.now));
+            self.cycle
+                .next
+                .blocked
+                .insert(workload.uid, self.cycle.memory.blocked_since(workload.uid).unwrap_or(self.cycle.context.now));
         }
-        let cluster = self.reservations.of(workload).map(|active| active.cluster);
+        let cluster = self.cycle.reservations.of(workload).map(|active| active.cluster);
         if cluster.is_none() {
-            self.reservations.release(&mut self.placer.targets, &workload.pool);
+            self.cycle.reservations.release(&mut self.cycle.placer.targets, &workload.pool);
         }
-        if (is_blocked || cluster.is_some()) && self.review.may_reserve(workload.uid, cluster) {
+        if (is_blocked || cluster.is_some()) && self.surveys.covers(queued.class) {
             self.choose_nodes(queued, request);
-            self.reservations.open_earmark(&mut self.placer.targets, workload.uid, false);
+            self.cycle.reservations.open_earmark(&mut self.cycle.placer.targets, workload.uid, false);
         }
-        let backfill_until = self.limit_backfill(queued, request, is_blocked);
-        let gang = request.needs.clone();
-        self.ledger.reserve(
-            &workload.pool,
-            ReservedQuota { gang, holder: workload.as_holder(), position: request.position, backfill_until },
-        );
-    }
-
-    /// Returns by when backfills must end. A gang that may soon preempt does not wait for the expected ends.
-    fn limit_backfill(
-        &mut self,
-        queued: Queued<'a>,
-        request: &PlacementRequest<'a>,
-        is_blocked: bool,
-    ) -> Option<UnixMs> {
-        let expected = self.reservations.of(request.workload)?.backfill_until;
-        let earmark = self.earmarks.all.get(&request.workload.uid).map(|earmark| earmark.until);
-        let preempts_at = earmark.unwrap_or_else(|| self.reclaims_from(queued.pool, request.entry));
-        let may_preempt = preempts_at > self.context.now
-            && expected.is_none_or(|expected| preempts_at < expected)
-            && (earmark.is_some()
-                || (is_blocked && (self.pools[queued.pool].gives_way || self.ledger.has_borrowers())));
-        if !may_preempt {
-            return expected;
-        }
-        self.reservations.limit_backfill(&request.class.pool, preempts_at);
-        expected.and(Some(preempts_at))
+        self.cycle.limit_backfill(queued.pool, request.entry, is_blocked);
+        self.cycle.reserve_quota(queued.pool, request);
     }
 
     /// Keeps, moves, makes or drops a gang's reservation of nodes.
     fn choose_nodes(&mut self, queued: Queued<'a>, request: &PlacementRequest<'a>) {
         let workload = request.workload;
-        let now = self.context.now;
-        let first_start = self.reservations.of(workload).map(|active| active.stored.start);
+        let now = self.cycle.context.now;
+        let first_start = self.cycle.reservations.of(workload).map(|active| active.stored.start);
         let is_late = first_start.flatten() <= Some(now);
         // An entitlement may dip for a while, so the gang keeps its nodes until its expected start.
-        if !self.is_owed(request) {
+        if !self.cycle.is_owed(request) {
             if is_late {
-                self.reservations.release(&mut self.placer.targets, &workload.pool);
+                self.cycle.reservations.release(&mut self.cycle.placer.targets, &workload.pool);
             }
             return;
         }
         let gang = self
+            .cycle
             .allowed_models(request, request.admission)
             .map_or(Cow::Borrowed(&*request.gang), |allowed| allowed.gang.into());
         let kept = self.start_on_reserved(request, &gang);
         if kept.is_none() && self.awaits_frame(request) {
             return;
         }
-        self.reservations.release(&mut self.placer.targets, &workload.pool);
-        self.reservations.open_earmark(&mut self.placer.targets, workload.uid, true);
+        self.cycle.reservations.release(&mut self.cycle.placer.targets, &workload.pool);
+        self.cycle.reservations.open_earmark(&mut self.cycle.placer.targets, workload.uid, true);
         let (cluster, start) = match (kept, self.earliest_start(queued, request, &gang)) {
             (Some(kept), Some(new)) if is_late && new.1.waits_for < kept.1.waits_for => new,
             (Some(kept), Some(new)) if !is_late && new.1.rank() < kept.1.rank() => new,
             (Some(best), _) | (None, Some(best)) => best,
             (None, None) => return,
         };
-        let target = self.placer.targets.at(cluster);
+        let target = self.cycle.placer.targets.at(cluster);
         let stored = Reservation {
             start: first_start.unwrap_or(start.at),
             cluster: target.cluster.info.name.clone(),
             nodes: start.rows.iter().filter_map(|row| Some(target.node(*row)?.name.clone())).collect(),
         };
         let backfill_until = stored.start.min(start.at).filter(|until| *until > now);
+        if backfill_until != stored.start.filter(|start| *start > now) {
+            self.cycle.next.local.reviewed.starts.insert(workload.uid, backfill_until);
+        }
         let active = ActiveReservation {
             holder: workload,
             stored: Cow::Owned(stored),
@@ -111,17 +97,19 @@ impl<'a> SchedulingPass<'a> {
             backfill_until,
             preempts_at: None,
         };
-        self.reservations.insert(&mut self.placer.targets, active);
+        self.cycle.reservations.insert(&mut self.cycle.placer.targets, active);
     }
 
     /// Returns true if capacity on a gang's reserved nodes is changing hands: it is neither free nor held by a live
     /// attempt, so the gang seems never to fit there.
     fn awaits_frame(&mut self, request: &PlacementRequest<'a>) -> bool {
-        let Some(cluster) = self.reservations.of(request.workload).map(|active| active.cluster) else { return false };
-        self.survey(cluster);
-        let mut rows = self.reservations.of(request.workload).into_iter().flat_map(|active| &active.rows);
-        request.permits(self.placer.targets.at(cluster))
-            && self.review.surveys.get(&cluster).is_some_and(|survey| rows.any(|row| survey.is_unsettled(*row)))
+        let Some(cluster) = self.cycle.reservations.of(request.workload).map(|active| active.cluster) else {
+            return false;
+        };
+        Search::new(self.cycle, self.surveys).survey(cluster);
+        let mut rows = self.cycle.reservations.of(request.workload).into_iter().flat_map(|active| &active.rows);
+        request.permits(self.cycle.placer.targets.at(cluster))
+            && self.surveys.all.get(&cluster).is_some_and(|survey| rows.any(|row| survey.is_unsettled(*row)))
     }
 
     /// Returns the cluster of a gang's reservation and its earliest start there, if it can still use those nodes.
@@ -131,17 +119,17 @@ impl<'a> SchedulingPass<'a> {
         gang: &[GroupNeed],
     ) -> Option<(usize, EarliestStart)> {
         let workload = request.workload;
-        let active = self.reservations.of(workload)?;
-        let id = self.reservations.id_of(&workload.pool);
-        let target = Some(self.placer.targets.at_mut(active.cluster)).filter(|target| request.permits(target))?;
-        self.review.charge_reservation(self.context.state, target);
+        let active = self.cycle.reservations.of(workload)?;
+        let id = self.cycle.reservations.id_of(&workload.pool);
+        let target = Some(self.cycle.placer.targets.at_mut(active.cluster)).filter(|target| request.permits(target))?;
+        self.cycle.work.nodes += target.nodes().len() as u64;
         let start = affordable_gangs(target, &workload.spec, gang).into_iter().find_map(|gang| {
             let shapes = target.shapes(&gang, ModelOrder::InOrder, Some(workload));
             earliest_start_on_reserved(
                 target,
-                &mut self.review.ends,
+                &mut self.surveys.ends,
                 &shapes,
-                self.context,
+                self.cycle.context,
                 workload.uid,
                 &active.rows,
                 id,
@@ -150,7 +138,7 @@ impl<'a> SchedulingPass<'a> {
         Some((active.cluster, start?))
     }
 
-    /// Returns the cluster under review where a gang can start earliest.
+    /// Returns the cluster where a gang can start earliest.
     fn earliest_start(
         &mut self,
         queued: Queued<'a>,
@@ -158,21 +146,19 @@ impl<'a> SchedulingPass<'a> {
         gang: &[GroupNeed],
     ) -> Option<(usize, EarliestStart)> {
         let workload = request.workload;
-        let room = self.rooms.of((queued.class, queued.position), &mut self.placer.targets, View::Healthy, 0);
+        let room =
+            self.cycle.rooms.of((queued.class, queued.position), &mut self.cycle.placer.targets, View::Healthy, 0);
         let mut best: Option<(usize, EarliestStart)> = None;
         for cluster in room.clusters(queued.class).dedup() {
-            let target = self.placer.targets.at_mut(cluster);
-            if !self.review.covers(cluster)
-                || !target.is_fresh()
-                || !request.permits(target)
-                || !has_unreserved_room(target, request)
-            {
+            let target = self.cycle.placer.targets.at_mut(cluster);
+            if !target.is_fresh() || !request.permits(target) || !has_unreserved_room(target, request) {
                 continue;
             }
-            self.review.charge_reservation(self.context.state, target);
+            self.cycle.work.nodes += target.nodes().len() as u64;
             for gang in affordable_gangs(target, &workload.spec, gang) {
                 let shapes = target.shapes(&gang, ModelOrder::InOrder, Some(workload));
-                if let Some(start) = earliest_start(target, &mut self.review.ends, &shapes, self.context, workload.uid)
+                if let Some(start) =
+                    earliest_start(target, &mut self.surveys.ends, &shapes, self.cycle.context, workload.uid)
                     && best.as_ref().is_none_or(|(_, earliest)| start.rank() < earliest.rank())
                 {
                     best = Some((cluster, start));

@@ -1,5 +1,5 @@
 //! An upper bound on the gangs that fit into some view of the fleet's capacity. It is worked out once for a family of
-//! classes, and then rejects a gang in a few comparisons. Only the gang's main group counts, and reservations and pod
+//! classes, and then rejects a gang in a few comparisons. Only the gang's main group counts, and pod
 //! rules are ignored. A gang that requires a network domain has a bound for each.
 
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use super::fleet_usage::is_usable;
 use super::survey::Survey;
 use crate::placement::clusters::{ModelOrder, TargetClusters};
 use crate::placement::fit::GroupShape;
-use crate::placement::free_capacity::{FreeCapacity, NodeClass};
+use crate::placement::free_capacity::{FreeCapacity, NodeClass, ReservationId};
 use crate::placement::free_resources::FreeResources;
 use crate::placement::profiles::ProfileRanks;
 use crate::placement::topology::TopologyChoice;
@@ -48,6 +48,7 @@ impl View<'_, '_> {
 }
 
 /// The nodes of one cluster, GPU model and required domain that have room for a member.
+#[derive(Debug, Clone, PartialEq, Eq)]
 struct Area {
     cluster: usize,
     spread: Spread,
@@ -56,8 +57,16 @@ struct Area {
     /// The most that is free on any of them, and the sum.
     largest: Resources,
     total: Resources,
-    /// What is free, and on how many nodes.
-    nodes: Vec<(FreeResources, u64)>,
+    nodes: Vec<EqualNodes>,
+    has_reserved_nodes: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct EqualNodes {
+    /// On each of them.
+    free: FreeResources,
+    reserved_for: Option<ReservationId>,
+    count: u64,
 }
 
 impl Area {
@@ -69,28 +78,33 @@ impl Area {
             largest: Resources::ZERO,
             total: Resources::ZERO,
             nodes: vec![],
+            has_reserved_nodes: false,
         }
     }
 
     /// Adds nodes with this free on each. Returns the members that they hold.
-    fn add(&mut self, each: &Resources, free: &FreeResources, nodes: u64) -> u64 {
+    fn add(&mut self, each: &Resources, free: &FreeResources, reserved_for: Option<ReservationId>, nodes: u64) -> u64 {
         let members = self.spread.most(free.members(each)).saturating_mul(nodes);
         if members > 0 {
             self.members = self.members.saturating_add(members);
             self.largest += free.all.saturating_sub(&self.largest);
+            self.has_reserved_nodes |= reserved_for.is_some();
             self.total += free.all.times(nodes);
             match self.nodes.last_mut() {
-                Some((last, count)) if last == free => *count += nodes,
-                _ => self.nodes.push((free.clone(), nodes)),
+                Some(last) if last.free == *free && last.reserved_for == reserved_for => last.count += nodes,
+                _ => self.nodes.push(EqualNodes { free: free.clone(), reserved_for, count: nodes }),
             }
         }
         members
     }
 
-    fn may_hold(&self, each: &Resources, count: u64) -> bool {
+    fn may_hold(&self, each: &Resources, count: u64, is_closed: &impl Fn(ReservationId) -> bool) -> bool {
         let mut found = 0u64;
-        let suffices = |(free, nodes): &(FreeResources, u64)| {
-            found = found.saturating_add(self.spread.most(free.members(each)).saturating_mul(*nodes));
+        let suffices = |nodes: &EqualNodes| {
+            let members = self.spread.most(nodes.free.members(each));
+            if members > 0 && !nodes.reserved_for.is_some_and(is_closed) {
+                found = found.saturating_add(members.saturating_mul(nodes.count));
+            }
             found >= count
         };
         count <= self.members
@@ -101,18 +115,44 @@ impl Area {
 }
 
 /// The room for one family in one view.
-#[derive(Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Room(Vec<Area>);
 
 impl Room {
     /// Returns the indices of the clusters that may hold a gang. One may be repeated.
     pub(super) fn clusters(&self, class: &EquivalenceClass) -> impl Iterator<Item = usize> + use<'_> {
         let (each, count) = class.main;
-        self.0.iter().filter(move |area| area.may_hold(&each, count.into())).map(|area| area.cluster)
+        self.0.iter().filter(move |area| area.may_hold(&each, count.into(), &|_| false)).map(|area| area.cluster)
     }
 
     pub(super) fn may_hold(&self, class: &EquivalenceClass) -> bool {
         self.clusters(class).next().is_some()
+    }
+
+    /// Returns false if this many members don't fit without the nodes of the closed reservations.
+    pub(super) fn may_hold_members(
+        &self,
+        each: &Resources,
+        count: u32,
+        is_closed: impl Fn(ReservationId) -> bool,
+    ) -> bool {
+        self.0.iter().any(|area| area.may_hold(each, count.into(), &is_closed))
+    }
+
+    pub(super) fn has_reserved_nodes(&self) -> bool {
+        self.0.iter().any(|area| area.has_reserved_nodes)
+    }
+
+    /// Returns the room without the nodes of the closed reservations.
+    pub(super) fn without(&self, mut is_closed: impl FnMut(ReservationId) -> bool) -> Self {
+        let mut open = self.clone();
+        open.0.iter_mut().for_each(|area| area.nodes.retain(|nodes| !nodes.reserved_for.is_some_and(&mut is_closed)));
+        open
+    }
+
+    /// Returns the size of the largest group that may fit.
+    pub(super) fn most_members(&self) -> u64 {
+        self.0.iter().map(|area| area.members).max().unwrap_or(0)
     }
 
     fn add_cluster(&mut self, cluster: usize, shape: &GroupShape, capacity: &FreeCapacity, matched: &mut u64) {
@@ -121,7 +161,7 @@ impl Room {
             let classes = classes.filter(|(class, _)| shape.profiles.accept(class.profile));
             if let Some(topology) = required {
                 let rows = classes.flat_map(|(class, _)| capacity.nodes(class));
-                return self.add_domains(cluster, shape, topology, rows.map(|row| (row, capacity.on_node(row))));
+                return self.add_domains(cluster, shape, topology, capacity, rows);
             }
             let mut area = Area::new(cluster, shape);
             for (class, mut nodes) in classes {
@@ -129,7 +169,7 @@ impl Room {
                     *matched += nodes;
                     nodes = capacity.nodes(class).filter(|row| shape.admitted_by_filters(*row) > 0).count() as u64;
                 }
-                area.add(&shape.each, class.free(), nodes);
+                area.add(&shape.each, class.free(), class.reserved_for(), nodes);
             }
             self.0.extend((area.members > 0).then_some(area));
         };
@@ -139,20 +179,21 @@ impl Room {
         }
     }
 
-    fn add_domains<'c>(
+    fn add_domains(
         &mut self,
         cluster: usize,
         shape: &GroupShape,
         topology: &TopologyChoice,
-        nodes: impl Iterator<Item = (u32, &'c FreeResources)>,
+        capacity: &FreeCapacity,
+        rows: impl Iterator<Item = u32>,
     ) {
         // Each has the members in the domains of the topology's own segments.
         type ByDomain<T> = BTreeMap<Option<u32>, T>;
         let mut domains: ByDomain<(Area, ByDomain<u64>)> = BTreeMap::new();
-        for (row, free) in nodes.filter(|(row, _)| topology.admits(*row)) {
+        for row in rows.filter(|row| topology.admits(*row)) {
             let domain = domains.entry(topology.whole().and_then(|level| level.of(row)));
             let (area, within) = domain.or_insert_with(|| (Area::new(cluster, shape), BTreeMap::new()));
-            let members = area.add(&shape.each, free, 1);
+            let members = area.add(&shape.each, capacity.on_node(row), capacity.reserved_for(row), 1);
             if let Some((_, level)) = topology.segment() {
                 let sum = within.entry(level.of(row)).or_default();
                 *sum = sum.saturating_add(members);
@@ -179,17 +220,28 @@ pub(crate) struct Rooms<'a> {
     state: &'a State,
     families: BTreeMap<*const Family, FamilyRooms>,
     matched: u64,
+    /// The number of nodes in all rooms that were made. Equal nodes count once.
+    pub(super) visited_nodes: u64,
 }
 
 impl<'a> Rooms<'a> {
     pub(crate) fn new(state: &'a State) -> Self {
-        Self { state, families: BTreeMap::new(), matched: 0 }
+        Self { state, families: BTreeMap::new(), matched: 0, visited_nodes: 0 }
     }
 
     /// Returns the last bound on free capacity, if there is one. It still holds, because that only shrinks.
     pub(super) fn last_free(&self, class: &EquivalenceClass) -> Option<&Room> {
-        let (_, room) = self.families.get(&Arc::as_ptr(&class.family))?.rooms[View::Free.index()].as_ref()?;
-        Some(room)
+        self.last_free_with_version(class).map(|(_, room)| room)
+    }
+
+    pub(super) fn last_free_with_version(&self, class: &EquivalenceClass) -> Option<(usize, &Room)> {
+        let (version, room) = self.families.get(&Arc::as_ptr(&class.family))?.rooms[View::Free.index()].as_ref()?;
+        Some((*version, room))
+    }
+
+    /// Drops the bounds on free capacity, because a dropped claim may have added to it.
+    pub(super) fn forget_free(&mut self) {
+        self.families.values_mut().for_each(|family| family.rooms[View::Free.index()] = None);
     }
 
     /// Returns the room for the queued workload of this class and position. It is made anew for each `version`.
@@ -222,6 +274,7 @@ impl<'a> Rooms<'a> {
                     room.add_cluster(*cluster, shape, capacity, &mut self.matched);
                 }
             }
+            self.visited_nodes += room.0.iter().map(|area| area.nodes.len() as u64).sum::<u64>();
             (version, room)
         });
         room

@@ -7,21 +7,24 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::autoscaling::GroupDemand;
 use protocol::capacity::NodeState;
-use protocol::ids::{ClusterName, Uid};
+use protocol::ids::{ClusterName, Uid, UnixMs};
 use protocol::resources::Resources;
 use protocol::workload::GroupNeed;
 
-use super::SchedulingPass;
 use super::candidates::would_hold;
+use super::cycle::Cycle;
 use super::node_market::{Market, Quote, close, open};
-use super::order::{PoolQueues, Queued};
+use super::order::{Next, PoolQueues, Queued, all_heads};
 use super::request::PlacementRequest;
-use super::rounds::Next;
+use super::step::Step;
 use crate::autoscaling::{Arrivals, PossibleFleet};
+use crate::capacity::Capacity;
 use crate::commands::{Scale, ScaleStep};
 use crate::placement::evaluation::allocate;
+use crate::placement::plan_cache::PlanCache;
+use crate::state::planner_memory::PlannerMemory;
 use crate::state::reasons::{QuotaBound, Shortfall};
-use crate::state::{MAX_SCALE_UPS, ScaleUp, Workload};
+use crate::state::{MAX_SCALE_UPS, ScaleUp, State, Workload};
 
 /// The outcome of the search for growth, for one gang.
 pub(crate) enum Prospect {
@@ -65,12 +68,19 @@ impl Purchases<'_, '_> {
     }
 }
 
-impl<'a> SchedulingPass<'a> {
+pub(crate) struct ScaleSearch<'a> {
+    pub(super) cycle: Cycle<'a>,
+}
+
+impl<'a> ScaleSearch<'a> {
+    pub(crate) fn new(state: &'a State, capacity: &'a Capacity, memory: &'a PlannerMemory, at: UnixMs) -> Self {
+        Self { cycle: Cycle::new(state, capacity, memory, PlanCache::default(), at) }
+    }
+
     /// Runs the pass. It must have been made for the capacity of `fleet`.
     pub(crate) fn plan_scale_ups(mut self, fleet: &PossibleFleet<'a>, focus: Option<Uid>) -> Scaling {
-        self.max_bindings = usize::MAX;
-        self.is_scaling = true;
-        let state = self.context.state;
+        self.cycle.inputs.is_scaling = true;
+        let state = self.cycle.context.state;
         let vacant = fleet.inventory.stocks.iter().map(|stock| stock.vacant.iter().copied());
         let mut purchases = Purchases {
             market: self.market(fleet),
@@ -88,20 +98,21 @@ impl<'a> SchedulingPass<'a> {
             for (demand, (stock, arrived)) in arrivals.scale_up.demands.iter().zip(&arrivals.by_demand) {
                 rows.extend(incoming[*stock].by_ref().take(demand.nodes as usize - arrived.len()));
             }
-            if let Some(cluster) = self.placer.targets.index_of(&arrivals.scale_up.cluster) {
-                close(&mut self.placer.targets.at_mut(cluster).free_capacity, arrivals.held_rows());
+            if let Some(cluster) = self.cycle.placer.targets.index_of(&arrivals.scale_up.cluster) {
+                close(&mut self.cycle.placer.targets.at_mut(cluster).free_capacity, arrivals.held_rows());
                 own_rows.push((arrivals, cluster, rows));
             }
         }
         for (arrivals, cluster, rows) in own_rows {
             self.review_scale_up(&mut purchases, arrivals, cluster, &rows);
         }
-        let mut queues = PoolQueues::new(state, &self.ledger, &self.users, None, |_| true);
+        let mut queues =
+            PoolQueues::new(state, &self.cycle.ledger, &self.cycle.users, None, |_, classes| all_heads(classes));
         while purchases.result.prospect.is_none()
             && let Some(queued) = queues.next()
         {
             if self.grow_for(&mut purchases, queued) == Next::SameClass {
-                queues.continue_class(queued, &self.ledger, &self.users);
+                queues.continue_class(queued, &self.cycle.ledger, &self.cycle.users);
             }
         }
         purchases.result
@@ -109,16 +120,16 @@ impl<'a> SchedulingPass<'a> {
 
     /// Leaves their nodes and quota to the gangs that have claims.
     fn exclude_claims(&mut self, purchases: &mut Purchases<'_, 'a>) {
-        let memory = self.memory;
+        let memory = self.cycle.memory;
         // A failed gang that keeps some nodes may need new ones for the rest.
         for claim in memory.claims.iter().filter(|claim| claim.kept_until.is_none()) {
-            let Some(gang) = self.context.state.workload_by_uid(claim.uid) else { continue };
-            let Some(target) = self.placer.targets.get_mut(&claim.cluster) else { continue };
+            let Some(gang) = self.cycle.context.state.workload_by_uid(claim.uid) else { continue };
+            let Some(target) = self.cycle.placer.targets.get_mut(&claim.cluster) else { continue };
             let rows = target.node_rows();
             let shares = claim.placement.iter().flat_map(|group| &group.nodes);
             close(&mut target.free_capacity, shares.filter_map(|share| rows.get(&share.node).copied()));
-            self.ledger.claim(gang, &gang.holds(&claim.placement));
-            self.placed.insert(gang.uid);
+            self.cycle.ledger.claim(gang, &gang.holds(&claim.placement));
+            self.cycle.decisions.placed.insert(gang.uid);
             purchases.note(gang, || Prospect::StartsSooner);
         }
     }
@@ -126,20 +137,21 @@ impl<'a> SchedulingPass<'a> {
     /// Places a gang on the nodes of its scale-up. That grows if others have taken the capacity that it was to share.
     fn review_scale_up(&mut self, purchases: &mut Purchases<'_, 'a>, own: &Arrivals<'a>, cluster: usize, rows: &[u32]) {
         let workload = own.workload;
-        self.placed.insert(workload.uid);
+        self.cycle.decisions.placed.insert(workload.uid);
         // A cluster without contact may still be buying nodes, so no other one is asked before the deadline.
-        let target = self.placer.targets.at(cluster);
+        let target = self.cycle.placer.targets.at(cluster);
         if target.cluster.lost_since.is_some() {
             return;
         }
-        let wanted = self.request_of(workload).filter(|request| request.permits(self.placer.targets.at(cluster)));
+        let wanted =
+            self.cycle.request_of(workload).filter(|request| request.permits(self.cycle.placer.targets.at(cluster)));
         let allowed = wanted.and_then(|request| Some((self.gang_within_limits(&request).ok()?, request)));
         let Some((gang, request)) = allowed else {
-            let close = Scale { term: self.context.state.term, uid: workload.uid, step: ScaleStep::Close };
+            let close = Scale { term: self.cycle.context.state.term, uid: workload.uid, step: ScaleStep::Close };
             return purchases.result.changes.push(close);
         };
-        open(&mut self.placer.targets.at_mut(cluster).free_capacity, rows.iter().copied());
-        let nodes = self.placer.targets.at(cluster).nodes();
+        open(&mut self.cycle.placer.targets.at_mut(cluster).free_capacity, rows.iter().copied());
+        let nodes = self.cycle.placer.targets.at(cluster).nodes();
         let mut open_rows = rows.iter().filter(|row| nodes[**row as usize].state == NodeState::Ready);
         let quote = self.cheapest(&purchases.market, &request, &gang, Some(cluster)).filter(|quote| {
             let is_used = |row: &u32| quote.place.assignments.iter().any(|group| group.nodes.contains_key(row));
@@ -152,41 +164,41 @@ impl<'a> SchedulingPass<'a> {
                 self.purchase(purchases, &request, &gang, &quote, Some(own.scale_up));
             }
             None => {
-                close(&mut self.placer.targets.at_mut(cluster).free_capacity, rows.iter().copied());
-                self.ledger.allocate(&workload.pool, &request.needs, request.class.preemptible);
+                close(&mut self.cycle.placer.targets.at_mut(cluster).free_capacity, rows.iter().copied());
+                self.cycle.ledger.allocate(&workload.pool, &request.needs, request.class.preemptible);
             }
         }
     }
 
     fn grow_for(&mut self, purchases: &mut Purchases<'_, 'a>, queued: Queued<'a>) -> Next {
-        if !self.may_fit_now(queued, self.rooms.last_free(queued.class).is_none()) {
+        if !self.cycle.may_fit_now(queued, self.cycle.rooms.last_free(queued.class).is_none()) {
             return Next::OtherClass;
         }
-        self.with_request(queued, |pass, request| {
+        self.with_request(queued, |step, request| {
             let workload = request.workload;
-            let gang = match pass.gang_within_limits(request) {
+            let gang = match step.gang_within_limits(request) {
                 Ok(gang) => gang,
                 Err(shortfall) => {
-                    let focus = purchases.focus.and_then(|uid| pass.context.state.workload_by_uid(uid));
-                    let focus = focus.and_then(|focus| pass.request_of(focus));
+                    let focus = purchases.focus.and_then(|uid| step.cycle.context.state.workload_by_uid(uid));
+                    let focus = focus.and_then(|focus| step.cycle.request_of(focus));
                     if focus.is_some_and(|focus| std::ptr::eq(focus.class, request.class)) {
                         purchases.result.prospect = Some(Prospect::OverLimit(shortfall));
                     }
                     return Next::OtherClass;
                 }
             };
-            let quote = pass.cheapest(&purchases.market, request, &gang, None);
+            let quote = step.cheapest(&purchases.market, request, &gang, None);
             let Some(quote) = quote.filter(|quote| quote.new_nodes.is_empty() || purchases.open < MAX_SCALE_UPS) else {
                 return Next::OtherClass;
             };
             let stocks = &purchases.market.fleet.inventory.stocks;
             let boot_time = quote.new_nodes.iter().map(|(stock, _)| stocks[*stock].group.boot_time.0).max();
-            let now = pass.context.now;
-            let start = pass.reservations.of(workload).and_then(|reserved| reserved.stored.start);
+            let now = step.cycle.context.now;
+            let start = step.cycle.reservations.of(workload).and_then(|reserved| reserved.stored.start);
             if start.zip(boot_time).is_some_and(|(start, boot_time)| now < start && start <= now.plus(boot_time)) {
                 purchases.note(workload, || Prospect::StartsSooner);
             } else {
-                pass.purchase(purchases, request, &gang, &quote, None);
+                step.purchase(purchases, request, &gang, &quote, None);
             }
             Next::SameClass
         })
@@ -194,7 +206,7 @@ impl<'a> SchedulingPass<'a> {
 
     /// Returns a gang with the models that its pool's limits allow.
     fn gang_within_limits(&self, request: &PlacementRequest<'a>) -> Result<Vec<GroupNeed>, Shortfall> {
-        self.allowed_models(request, request.admission.borrowing()).map(|allowed| allowed.gang)
+        self.cycle.allowed_models(request, request.admission.borrowing()).map(|allowed| allowed.gang)
     }
 
     fn cheapest(
@@ -210,8 +222,8 @@ impl<'a> SchedulingPass<'a> {
             quotes.extend(self.quotes(market, (*cluster, stocks), request, gang));
         }
         let is_allowed = |quote: &Quote| {
-            let held = would_hold(self.placer.targets.at(quote.cluster), gang, &quote.place.assignments);
-            let shortfall = self.ledger.shortfall(&request.class.pool, &held, request.admission.borrowing());
+            let held = would_hold(self.cycle.placer.targets.at(quote.cluster), gang, &quote.place.assignments);
+            let shortfall = self.cycle.ledger.shortfall(&request.class.pool, &held, request.admission.borrowing());
             quote.cost <= market.allowance && shortfall.is_none_or(|short| short.bound == QuotaBound::Entitlement)
         };
         quotes.into_iter().filter(is_allowed).min()
@@ -227,7 +239,7 @@ impl<'a> SchedulingPass<'a> {
         earlier: Option<&ScaleUp>,
     ) {
         let workload = request.workload;
-        let target = self.placer.targets.at_mut(quote.cluster);
+        let target = self.cycle.placer.targets.at_mut(quote.cluster);
         let mut load = BTreeMap::<u32, Resources>::new();
         for (need, assignment) in gang.iter().zip(&quote.place.assignments) {
             assignment
@@ -240,9 +252,9 @@ impl<'a> SchedulingPass<'a> {
         open(&mut target.free_capacity, new_rows.iter().copied());
         allocate(target, Some(workload), gang, &quote.place.assignments);
         let held = would_hold(target, gang, &quote.place.assignments);
-        self.ledger.allocate(&workload.pool, &held, request.class.preemptible);
-        self.users.serve(workload, request.class.total);
-        self.placed.insert(workload.uid);
+        self.cycle.ledger.allocate(&workload.pool, &held, request.class.preemptible);
+        self.cycle.users.serve(workload, request.class.total);
+        self.cycle.decisions.placed.insert(workload.uid);
         if new_rows.is_empty() {
             let shares = load.keys().any(|row| purchases.requested.contains(&(quote.cluster, *row)));
             let cluster = quote.place.cluster.clone();
@@ -254,7 +266,7 @@ impl<'a> SchedulingPass<'a> {
         purchases.open += usize::from(earlier.is_none());
         purchases.note(workload, || Prospect::Requests(scale_up.clone()));
         let step = ScaleStep::Open(scale_up);
-        purchases.result.changes.push(Scale { term: self.context.state.term, uid: workload.uid, step });
+        purchases.result.changes.push(Scale { term: self.cycle.context.state.term, uid: workload.uid, step });
     }
 
     /// Takes a quote's nodes off the market, and returns the request for them. `load` is what the gang puts on each row.
@@ -266,7 +278,7 @@ impl<'a> SchedulingPass<'a> {
         load: &BTreeMap<u32, Resources>,
         earlier: Option<&ScaleUp>,
     ) -> ScaleUp {
-        let now = self.context.now;
+        let now = self.cycle.context.now;
         let mut scale_up = earlier.cloned().unwrap_or_else(|| ScaleUp {
             attempt: workload.next_attempt(),
             cluster: quote.place.cluster.clone(),
@@ -298,10 +310,10 @@ impl<'a> SchedulingPass<'a> {
     /// Returns the stocks that could hold a gang if they had no limits, each with the number of nodes.
     pub(crate) fn needed_growth(&mut self, fleet: &PossibleFleet<'a>, workload: &Workload) -> Vec<(usize, u32)> {
         let market = self.market(fleet);
-        let Some(request) = self.request_of(workload) else { return vec![] };
+        let Some(request) = self.cycle.request_of(workload) else { return vec![] };
         let mut quotes = vec![];
         for arrivals in &fleet.inventory.arrivals {
-            if let Some(target) = self.placer.targets.get_mut(&arrivals.scale_up.cluster) {
+            if let Some(target) = self.cycle.placer.targets.get_mut(&arrivals.scale_up.cluster) {
                 close(&mut target.free_capacity, arrivals.held_rows());
             }
         }
@@ -314,6 +326,12 @@ impl<'a> SchedulingPass<'a> {
 
     /// Returns true if a queued workload would fit somewhere once all attempts have ended.
     pub(crate) fn could_ever_hold(&mut self, workload: &Workload) -> bool {
-        self.request_of(workload).is_some_and(|request| self.could_ever_fit(&request))
+        self.cycle.request_of(workload).is_some_and(|request| self.cycle.could_ever_fit(&request))
+    }
+}
+
+impl<'a> Step<'a> for ScaleSearch<'a> {
+    fn cycle(&mut self) -> &mut Cycle<'a> {
+        &mut self.cycle
     }
 }

@@ -6,30 +6,29 @@
 use protocol::ids::UnixMs;
 use protocol::workload::{GroupNeed, Spread};
 
-use super::SchedulingPass;
-use super::elastic::{GrowingAttempt, MAX_ADDED};
+use super::elastic::{Grower, GrowingAttempt, MAX_ADDED};
 use crate::quota::admission::AdmissionRequest;
 use crate::state::QueueKey;
 
 /// The most workloads for which one round searches. More take turns.
 const MAX_SEARCHES: usize = 32;
 
-impl SchedulingPass<'_> {
+impl Grower<'_, '_> {
     /// Gives serving workloads the members that they lack, as far as there is room.
     pub(super) fn grow_serving(&mut self, borrows: bool) {
-        let state = self.context.state;
+        let state = self.cycle.context.state;
         let mut short: Vec<_> = state.short_of_members().collect();
         short.retain(|(workload, attempt)| {
             attempt.revision > 0
                 && self.can_resize(workload, attempt)
                 && !(borrows && self.is_contended(attempt))
-                && self.growths.iter().all(|growth| growth.uid != workload.uid)
+                && self.cycle.decisions.growths.iter().all(|growth| growth.uid != workload.uid)
         });
         short.sort_by_key(|(workload, _)| QueueKey::of(workload));
         if short.len() > MAX_SEARCHES {
-            let first = (self.context.now.0 / 1000) as usize * MAX_SEARCHES % short.len();
+            let first = (self.cycle.context.now.0 / 1000) as usize * MAX_SEARCHES % short.len();
             short.rotate_left(first);
-            self.plan_again_at(UnixMs(self.context.now.0.saturating_add(1000)));
+            self.cycle.plan_again_at(UnixMs(self.cycle.context.now.0.saturating_add(1000)));
         }
         let mut left = MAX_ADDED;
         for (workload, attempt) in short.into_iter().take(MAX_SEARCHES) {
@@ -46,7 +45,7 @@ impl SchedulingPass<'_> {
                     growing.add(&member);
                 }
             }
-            self.growths.extend(growing.into_growth(state.term));
+            self.cycle.decisions.growths.extend(growing.into_growth(state.term));
         }
     }
 }

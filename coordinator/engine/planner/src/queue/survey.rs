@@ -13,10 +13,12 @@ use protocol::pool::PoolSpec;
 use protocol::resources::Resources;
 use protocol::workload::Preemptible;
 
+use super::PlanContext;
 use super::claims::slow_from;
 use super::fleet_usage::is_usable;
+use super::occupants::Occupants;
+use super::search::Search;
 use super::victims::{Candidates, Kind, Pick};
-use super::{PlanContext, SchedulingPass};
 use crate::capacity::NodeCapacity;
 use crate::lifecycle::Phase;
 use crate::placement::clusters::TargetCluster;
@@ -96,28 +98,23 @@ pub(super) fn on_rows<'g>(rows: &'g NodeRows, group: &'g GroupPlacement) -> impl
     group.nodes.iter().filter_map(|share| Some((*rows.get(&share.node)?, u64::from(share.members))))
 }
 
-impl<'a> SchedulingPass<'a> {
-    pub(super) fn survey_window(&mut self) {
-        if !std::mem::replace(&mut self.review.is_surveyed, true) {
-            self.review.window.clone().for_each(|cluster| self.survey(cluster));
+impl<'a> Search<'_, 'a> {
+    pub(super) fn survey_fleet(&mut self) {
+        if !std::mem::replace(&mut self.surveys.is_complete, true) {
+            (0..self.cycle.placer.targets.len()).for_each(|cluster| self.survey(cluster));
         }
-    }
-
-    /// Surveys all clusters. Returns false if that adds none.
-    pub(super) fn survey_fleet(&mut self) -> bool {
-        let before = self.review.surveys.len();
-        (0..self.placer.targets.len()).for_each(|cluster| self.survey(cluster));
-        self.review.surveys.len() > before
     }
 
     /// Surveys a cluster if its capacity is known, and verifies its claims.
     pub(super) fn survey(&mut self, cluster: usize) {
-        let PlanContext { state, now } = self.context;
-        let target = self.placer.targets.at_mut(cluster);
-        if self.review.surveys.contains_key(&cluster) || !is_usable(target) || !target.is_fresh() {
+        let PlanContext { state, now } = self.cycle.context;
+        let target = self.cycle.placer.targets.at_mut(cluster);
+        if self.surveys.all.contains_key(&cluster) || !is_usable(target) || !target.is_fresh() {
             return;
         }
-        self.review.charge_survey(state, target);
+        let occupants = self.surveys.occupants;
+        self.cycle.work.nodes += target.nodes().len() as u64;
+        self.cycle.work.attempts += occupants.in_cluster(&target.cluster.info.name).count() as u64;
         let mut survey = Survey {
             outlook: target.free_capacity.unranked_copy(),
             reclaimable: None,
@@ -130,46 +127,54 @@ impl<'a> SchedulingPass<'a> {
             finishing: BTreeMap::new(),
         };
         let mut claims = vec![];
-        for claim in self.claims.iter().filter(|claim| claim.cluster == cluster) {
+        for claim in self.cycle.claims.iter().filter(|claim| claim.cluster == cluster) {
             claim.put_back(&mut survey.outlook);
             claims.push((claim.gang, Arc::clone(&claim.stored)));
         }
-        for binding in self.bindings.iter().filter(|binding| binding.cluster == target.cluster.info.name) {
+        for binding in
+            self.cycle.decisions.bindings.iter().filter(|binding| binding.cluster == target.cluster.info.name)
+        {
             binding.placement.iter().for_each(|group| survey.count_staying(group, true));
         }
-        survey.add_attempts(target, self.context, &self.ledger);
+        survey.add_attempts(target, occupants, self.cycle.context, &self.cycle.ledger);
         if let Some(at) = survey.next_overrun {
-            self.plan_again_at(at);
+            self.cycle.plan_again_at(at);
         }
         for (gang, claim) in claims {
-            let target = self.placer.targets.at(cluster);
+            let target = self.cycle.placer.targets.at(cluster);
             let is_covered = survey.occupy(target, gang, &claim.placement);
-            match self.claims.verify(gang.uid, is_covered, now) {
+            match self.cycle.claims.verify(gang.uid, is_covered, now) {
                 None if gang.phase == Phase::Queued => {
-                    survey.candidates.add_claim(self.context, &survey.rows, gang, &claim);
-                    let has_rivals = self.memory.blocked_pools.keys().any(|pool| *pool != gang.pool);
+                    survey.candidates.add_claim(self.cycle.context, &survey.rows, gang, &claim);
+                    let has_rivals = self.cycle.memory.blocked_pools.keys().any(|pool| *pool != gang.pool);
                     if let Some(from) = slow_from(gang, &claim, now).filter(|from| *from > now && has_rivals) {
-                        self.plan_again_at(from);
+                        self.cycle.plan_again_at(from);
                     }
                 }
                 None => {}
-                Some(deadline) if deadline <= now => self.drop_claim(gang.uid),
-                Some(deadline) => self.plan_again_at(deadline),
+                Some(deadline) if deadline <= now => self.cycle.drop_claim(gang.uid),
+                Some(deadline) => self.cycle.plan_again_at(deadline),
             }
         }
-        survey.candidates.index(survey.nodes.len(), &self.ledger, &self.balances);
+        survey.candidates.index(&survey.outlook, survey.nodes.len(), &self.cycle.ledger, &self.cycle.balances);
         survey.reclaimable = (!state.pools.is_unconfigured()).then(|| survey.without_borrowers());
         survey.reclaimable_gpus = survey.reclaimable.as_ref().map_or(0, gpus_of);
-        self.review.surveys.insert(cluster, survey);
+        self.surveys.all.insert(cluster, survey);
     }
 }
 
 impl<'a> Survey<'a> {
-    fn add_attempts(&mut self, target: &TargetCluster<'a>, context: PlanContext<'a>, ledger: &Ledger<'_>) {
+    fn add_attempts(
+        &mut self,
+        target: &TargetCluster<'a>,
+        occupants: &'a Occupants,
+        context: PlanContext<'a>,
+        ledger: &Ledger<'_>,
+    ) {
         let PlanContext { state, now } = context;
         let mut ending = vec![];
         let mut finishing = vec![];
-        for (workload, attempt) in target.live() {
+        for (workload, attempt) in occupants.in_cluster(&target.cluster.info.name) {
             attempt.held().for_each(|group| self.count_staying(group, false));
             match ends_in_time(context, ledger, workload, attempt) {
                 Some(end) => finishing.push((workload, attempt, end)),

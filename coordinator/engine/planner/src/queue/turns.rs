@@ -13,13 +13,16 @@ use protocol::pool::{Amounts, Resource};
 use protocol::resources::Span;
 use protocol::workload::Preemptible;
 
+use super::PlanContext;
 use super::balances::behind_ms;
 use super::candidates::Place;
 use super::claims::Terms;
-use super::request::{ClassId, PlacementRequest};
+use super::cycle::Cycle;
+use super::request::PlacementRequest;
 use super::reservations::ReservationAccess;
+use super::search::{Search, Surveys};
+use super::step::Step;
 use super::victims::{Scope, VictimSet};
-use super::{PlanContext, SchedulingPass};
 use crate::commands::PreemptionBasis;
 use crate::level::Level;
 use crate::quota::ledger::NOTHING;
@@ -57,12 +60,16 @@ fn next_decision(after: UnixMs) -> UnixMs {
     UnixMs((after.0 / INTERVAL_MS + 1).saturating_mul(INTERVAL_MS))
 }
 
-impl<'a> SchedulingPass<'a> {
+pub(super) struct Turns<'p, 'a> {
+    pub(super) cycle: &'p mut Cycle<'a>,
+}
+
+impl<'a> Turns<'_, 'a> {
     /// Gives the rest of a turn whose gang has finished to the next gang of its pool, if that needs no victims. Otherwise
     /// others would start on its nodes, only to be preempted for the next turn.
-    pub(super) fn pass_on_turns(&mut self) {
-        let PlanContext { state, now } = self.context;
-        let running = self.memory.local.turns.iter().filter(|(_, (_, until))| *until > now.plus(INTERVAL_MS));
+    pub(super) fn pass_on_turns(&mut self, mut surveys: Option<&mut Surveys<'a>>) {
+        let PlanContext { state, now } = self.cycle.context;
+        let running = self.cycle.memory.local.turns.iter().filter(|(_, (_, until))| *until > now.plus(INTERVAL_MS));
         for (uid, (pool, until)) in running {
             let gang = state.workload_by_uid(*uid);
             let stays = match gang.filter(|gang| !gang.phase.is_terminal()) {
@@ -71,76 +78,82 @@ impl<'a> SchedulingPass<'a> {
                     // The frame that shows the free nodes may follow the report of the end.
                     let is_recent = |attempt: &&Attempt| attempt.ended_at.is_some_and(|at| at.plus(SETTLING_MS) > now);
                     let recent = gang.and_then(|gang| gang.attempts.last()).filter(is_recent);
-                    self.pass_on(pool, Span(until.0 - now.0), recent).is_none() && recent.is_some()
+                    self.pass_on(pool, Span(until.0 - now.0), recent.zip(surveys.as_deref_mut())).is_none()
+                        && recent.is_some()
                 }
             };
             if stays {
-                self.next.local.turns.insert(*uid, (pool.clone(), *until));
+                self.cycle.next.local.turns.insert(*uid, (pool.clone(), *until));
             }
         }
     }
 
-    fn pass_on(&mut self, pool: &PoolName, rest: Span, recent: Option<&Attempt>) -> Option<()> {
-        let applicant = self.applicant(self.pool_index(pool)?)?;
-        (self.can_pay(&self.balances, &applicant) && !self.is_cut_short()).then_some(())?;
-        let access = self.access_of_turn(pool, &self.spared_pools(&applicant, &self.balances));
-        let request = self.request(applicant.gang).ok()?;
+    /// `recent` is the attempt that had the turn. A full pass claims its nodes before a frame shows them as free.
+    fn pass_on(&mut self, pool: &PoolName, rest: Span, recent: Option<(&Attempt, &mut Surveys<'a>)>) -> Option<()> {
+        let applicant = self.applicant(self.cycle.pool_index(pool)?)?;
+        (self.can_pay(&self.cycle.balances, &applicant) && !self.cycle.is_cut_short()).then_some(())?;
+        let access = self.access_of_turn(pool, &self.spared_pools(&applicant, &self.cycle.balances));
+        let request = self.cycle.request(applicant.gang).ok()?;
         let request = PlacementRequest { access: access.clone(), backfill_access: access, ..request };
-        self.avoiding(&request, |pass| {
-            if let Ok(place) = pass.find_place(&request, request.admission.borrowing()) {
-                pass.bind(&request, Place { turn: Some(rest), bypassed: vec![], ..place });
+        self.avoiding(&request, |step| {
+            if let Ok(place) = step.cycle.find_place(&request, request.admission.borrowing()) {
+                step.cycle.bind(&request, Place { turn: Some(rest), bypassed: vec![], ..place });
                 return Some(());
             }
-            let cluster = pass.placer.targets.index_of(&recent?.cluster)?;
-            pass.survey(cluster);
+            let (attempt, surveys) = recent?;
+            let cluster = step.cycle.placer.targets.index_of(&attempt.cluster)?;
+            let mut search = Search::new(step.cycle, surveys);
+            search.survey(cluster);
             let scope = Scope { only_attempts: true, basis: PreemptionBasis::Turn, ..Scope::default() };
-            let set = pass.cheapest_victims(&request, &[cluster], Some(scope), &request.access, false).ok()?;
-            pass.claim(&request, &set, 0, Some(Terms { turn: Some(rest), bypassed: vec![] }));
+            let set = search.cheapest_victims(&request, &[cluster], Some(scope), &request.access, false)?;
+            search.claim(&request, &set, 0, Some(Terms { turn: Some(rest), bypassed: vec![] }));
             Some(())
         })
     }
 
     /// Makes room for the gangs that are due a turn, or earmarks nodes for them.
-    pub(super) fn give_turns(&mut self) {
-        let PlanContext { state, now } = self.context;
-        if state.pools.is_unconfigured() || state.level < Level(8) || self.focus.is_some() {
+    pub(super) fn give_turns(&mut self, surveys: &mut Surveys<'a>) {
+        let PlanContext { state, now } = self.cycle.context;
+        if state.pools.is_unconfigured() || state.level < Level(8) {
             return;
         }
-        let decided_at = *self.next.local.turns_decided_at.get_or_insert(now);
-        let earmarked = self.earmarks.all.iter().filter(|(_, earmark)| earmark.is_turn);
+        let decided_at = *self.cycle.next.local.turns_decided_at.get_or_insert(now);
+        let earmarked = self.cycle.earmarks.all.iter().filter(|(_, earmark)| earmark.is_turn);
         let earmarked: Vec<_> = earmarked.map(|(gang, earmark)| (*gang, earmark.until)).collect();
         let is_due = next_decision(decided_at) <= now || earmarked.iter().any(|(_, until)| *until <= now);
         if is_due {
-            self.next.local.turns_decided_at = Some(now);
-            earmarked.iter().for_each(|(gang, _)| self.drop_earmark(*gang));
-            let mut applicants: Vec<_> = (0..self.pools.len()).filter_map(|pool| self.applicant(pool)).collect();
-            applicants.retain(|applicant| self.can_pay(&self.balances, applicant));
-            applicants.sort_by_cached_key(|applicant| Reverse(self.behind_ms(&self.balances, applicant)));
-            applicants.iter().take(SEARCHES).for_each(|applicant| self.give_turn(applicant));
+            self.cycle.next.local.turns_decided_at = Some(now);
+            earmarked.iter().for_each(|(gang, _)| self.cycle.drop_earmark(*gang));
+            let mut applicants: Vec<_> = (0..self.cycle.pools.len()).filter_map(|pool| self.applicant(pool)).collect();
+            applicants.retain(|applicant| self.can_pay(&self.cycle.balances, applicant));
+            applicants.sort_by_cached_key(|applicant| Reverse(self.behind_ms(&self.cycle.balances, applicant)));
+            applicants.iter().take(SEARCHES).for_each(|applicant| self.give_turn(applicant, surveys));
         }
-        let earmarks = self.earmarks.all.values().filter(|earmark| earmark.is_turn);
+        let earmarks = self.cycle.earmarks.all.values().filter(|earmark| earmark.is_turn);
         let victims_due = earmarks.map(|earmark| earmark.until).min();
-        let may_be_due = (0..self.pools.len()).any(|pool| self.applicant(pool).is_some());
+        let may_be_due = (0..self.cycle.pools.len()).any(|pool| self.applicant(pool).is_some());
         if let Some(at) = victims_due.into_iter().chain(may_be_due.then(|| next_decision(now))).min() {
-            self.plan_again_at(at);
+            self.cycle.plan_again_at(at);
         }
     }
 
     /// Returns the first gang of a pool that a turn could help, unless one before it needs none.
     fn applicant(&self, pool: usize) -> Option<Applicant<'a>> {
-        let PlanContext { state, now } = self.context;
-        let name = self.pools[pool].name;
-        for (position, class) in self.pools[pool].classes.heads.iter().take(FIRST_CLASSES) {
+        let PlanContext { state, now } = self.cycle.context;
+        let name = self.cycle.pools[pool].name;
+        for (position, class) in self.cycle.pools[pool].classes.heads.iter().take(FIRST_CLASSES) {
             let gang = state.queue_entry(name, *position)?;
-            let is_ready = !gang.dependent && gang.not_before <= Some(now) && !self.placed.contains(&gang.uid);
-            if !is_ready || class.preemptible == Preemptible::No || self.unplaceable.contains(&ClassId::of(class)) {
+            let is_ready =
+                !gang.dependent && gang.not_before <= Some(now) && !self.cycle.decisions.placed.contains(&gang.uid);
+            if !is_ready || class.preemptible == Preemptible::No || self.cycle.usage.queued.is_unplaceable(class) {
                 continue;
             }
             let needs = needs(&class.gang);
-            if self.claims.of(gang.uid).is_some() || self.ledger.is_entitled_to(name, &needs, &NOTHING) {
+            if self.cycle.claims.of(gang.uid).is_some() || self.cycle.ledger.is_entitled_to(name, &needs, &NOTHING) {
                 return None;
             }
-            let lacking = self.lacking(name, &needs).filter(|_| self.ledger.over_limit(name, &needs).is_none());
+            let lacking =
+                lacking(self.cycle, name, &needs).filter(|_| self.cycle.ledger.over_limit(name, &needs).is_none());
             if let Some((resource, lacking)) = lacking.filter(|_| self.fits_beside_reservations(name, &needs)) {
                 return Some(Applicant { gang, resource, lacking });
             }
@@ -148,22 +161,13 @@ impl<'a> SchedulingPass<'a> {
         None
     }
 
-    /// Returns the scarcest resource of which a gang exceeds its pool's entitlement, and by how much.
-    fn lacking(&self, pool: &PoolName, needs: &Amounts) -> Option<(Resource, u64)> {
-        needs.0.iter().rev().find_map(|(resource, more)| {
-            let wanted = self.ledger.will_hold(pool, resource).saturating_add(*more);
-            let lacking = wanted.saturating_sub(self.ledger.bound(pool, resource)?);
-            (lacking > 0).then(|| (resource.clone(), lacking))
-        })
-    }
-
     /// Returns false if the reservations of other pools would end a gang's turn at once.
     fn fits_beside_reservations(&self, pool: &PoolName, needs: &Amounts) -> bool {
-        let mut divided = needs.iter().filter(|(resource, _)| self.ledger.divided.contains(resource));
+        let mut divided = needs.iter().filter(|(resource, _)| self.cycle.ledger.divided.contains(resource));
         divided.all(|(resource, more)| {
-            let reserved = self.ledger.reserved_apart_from(pool, resource);
-            let wanted = self.ledger.will_hold(pool, resource).saturating_add(more);
-            wanted.saturating_add(reserved) <= self.ledger.fleet.of(resource)
+            let reserved = self.cycle.ledger.reserved_apart_from(pool, resource);
+            let wanted = self.cycle.ledger.will_hold(pool, resource).saturating_add(more);
+            wanted.saturating_add(reserved) <= self.cycle.ledger.fleet.of(resource)
         })
     }
 
@@ -173,34 +177,39 @@ impl<'a> SchedulingPass<'a> {
     }
 
     fn behind_ms(&self, balances: &Balances, applicant: &Applicant<'_>) -> i128 {
-        behind_ms(balances, &self.ledger, &applicant.gang.class.pool, &applicant.resource)
+        behind_ms(balances, &self.cycle.ledger, &applicant.gang.class.pool, &applicant.resource)
     }
 
-    fn give_turn(&mut self, applicant: &Applicant<'a>) {
-        let Ok(request) = self.request(applicant.gang) else { return };
-        let balances = Rc::clone(&self.balances);
-        match self.victims_of_turn(&request, applicant, &balances) {
-            Some(set) if set.protected_until().is_none() => self.claim(&request, &set, 0, None),
-            found => self.earmark(request.workload, found),
+    fn give_turn(&mut self, applicant: &Applicant<'a>, surveys: &mut Surveys<'a>) {
+        let Ok(request) = self.cycle.request(applicant.gang) else { return };
+        let balances = Rc::clone(&self.cycle.balances);
+        let found = self.victims_of_turn(&request, applicant, &balances, surveys);
+        let mut search = Search::new(self.cycle, surveys);
+        match found {
+            Some(set) if set.protected_until().is_none() => search.claim(&request, &set, 0, None),
+            found => search.earmark(request.workload, found),
         }
     }
 
     /// Returns the pools that are not far enough ahead of an applicant's pool to lose anything for its turn.
     fn spared_pools(&self, applicant: &Applicant<'a>, balances: &Balances) -> BTreeSet<&'a PoolName> {
         let pool = &applicant.gang.class.pool;
-        let is_served = self
-            .ledger
-            .bound(pool, &applicant.resource)
-            .is_some_and(|entitled| entitled > 0 && self.ledger.will_hold(pool, &applicant.resource) >= entitled);
+        let is_served =
+            self.cycle.ledger.bound(pool, &applicant.resource).is_some_and(|entitled| {
+                entitled > 0 && self.cycle.ledger.will_hold(pool, &applicant.resource) >= entitled
+            });
         let threshold =
             self.behind_ms(balances, applicant) - i128::from(if is_served { SERVED_LEAD_MS } else { LEAD_MS });
-        let is_behind = |pool: &&PoolName| behind_ms(balances, &self.ledger, pool, &applicant.resource) > threshold;
-        self.context.state.indices.usage.keys().filter(is_behind).collect()
+        let is_behind =
+            |pool: &&PoolName| behind_ms(balances, &self.cycle.ledger, pool, &applicant.resource) > threshold;
+        self.cycle.context.state.indices.usage.keys().filter(is_behind).collect()
     }
 
     /// Returns the reserved nodes that a pool's turn may take: all but those of the other spared pools.
     fn access_of_turn(&self, pool: &PoolName, spared: &BTreeSet<&PoolName>) -> ReservationAccess {
-        ReservationAccess::AllBut(self.reservations.ids_of(|gang| spared.contains(&gang.pool) && gang.pool != *pool))
+        ReservationAccess::AllBut(
+            self.cycle.reservations.ids_of(|gang| spared.contains(&gang.pool) && gang.pool != *pool),
+        )
     }
 
     fn victims_of_turn(
@@ -208,6 +217,7 @@ impl<'a> SchedulingPass<'a> {
         request: &PlacementRequest<'a>,
         applicant: &Applicant<'a>,
         balances: &Balances,
+        surveys: &mut Surveys<'a>,
     ) -> Option<VictimSet<'a>> {
         let spared = self.spared_pools(applicant, balances);
         let access = self.access_of_turn(&request.class.pool, &spared);
@@ -218,32 +228,26 @@ impl<'a> SchedulingPass<'a> {
             spared: Some(&spared),
             ..Scope::default()
         };
-        self.survey_fleet();
-        let clusters = Vec::from_iter(self.review.surveys.keys().copied());
-        self.avoiding(request, |pass| pass.cheapest_victims(request, &clusters, Some(scope), &access, false)).ok()
-    }
-
-    /// Returns the length of a gang's turn: until its pool's balance is used up, within bounds.
-    pub(super) fn length_of_turn(&self, request: &PlacementRequest<'a>) -> Span {
-        let pool = &request.class.pool;
-        let paid = |(resource, lacking)| u64::try_from(self.balances.of(pool, &resource) / i128::from(lacking)).ok();
-        Span(self.lacking(pool, &request.needs).and_then(paid).unwrap_or(0).clamp(TURN_MS, MAX_TURN_MS))
+        let mut search = Search::new(self.cycle, surveys);
+        search.survey_fleet();
+        let clusters = Vec::from_iter(search.surveys.all.keys().copied());
+        search.avoiding(request, |search| search.cheapest_victims(request, &clusters, Some(scope), &access, false))
     }
 
     /// Returns when a gang gets a turn if nothing changes.
-    pub(super) fn coming_turn(&mut self, gang: &'a QueueEntry) -> Option<UnixMs> {
-        let PlanContext { state, now } = self.context;
-        if let Some(earmark) = self.earmarks.all.get(&gang.uid) {
+    pub(super) fn coming_turn(&mut self, gang: &'a QueueEntry, surveys: &mut Surveys<'a>) -> Option<UnixMs> {
+        let PlanContext { state, now } = self.cycle.context;
+        if let Some(earmark) = self.cycle.earmarks.all.get(&gang.uid) {
             return earmark.is_turn.then_some(earmark.until);
         }
-        let pool = self.pool_index(&gang.class.pool).filter(|_| state.level >= Level(8) && self.focus.is_some())?;
+        let pool = self.cycle.pool_index(&gang.class.pool).filter(|_| state.level >= Level(8))?;
         let applicant = self.applicant(pool).filter(|applicant| applicant.gang.uid == gang.uid)?;
-        let request = self.request(gang).ok()?;
-        let balances = self.next_balances();
+        let request = self.cycle.request(gang).ok()?;
+        let balances = self.cycle.next_balances();
         let time = |decision: u64| next_decision(now).plus(decision * INTERVAL_MS);
         let mut search = |decision: u64| {
             let later = balances.at(time(decision));
-            self.can_pay(&later, &applicant).then(|| self.victims_of_turn(&request, &applicant, &later))?
+            self.can_pay(&later, &applicant).then(|| self.victims_of_turn(&request, &applicant, &later, surveys))?
         };
         // A pool that waits only falls further behind, so the first decision that finds victims is bisected.
         let mut range = 0..EXPLAINED_DECISIONS;
@@ -257,4 +261,26 @@ impl<'a> SchedulingPass<'a> {
         }
         Some(time(range.end)).max(found.protected_until())
     }
+}
+
+impl<'a> Step<'a> for Turns<'_, 'a> {
+    fn cycle(&mut self) -> &mut Cycle<'a> {
+        self.cycle
+    }
+}
+
+/// Returns the scarcest resource of which a gang exceeds its pool's entitlement, and by how much.
+fn lacking(cycle: &Cycle<'_>, pool: &PoolName, needs: &Amounts) -> Option<(Resource, u64)> {
+    needs.0.iter().rev().find_map(|(resource, more)| {
+        let wanted = cycle.ledger.will_hold(pool, resource).saturating_add(*more);
+        let lacking = wanted.saturating_sub(cycle.ledger.bound(pool, resource)?);
+        (lacking > 0).then(|| (resource.clone(), lacking))
+    })
+}
+
+/// Returns the length of a gang's turn: until its pool's balance is used up, within bounds.
+pub(super) fn length_of_turn(cycle: &Cycle<'_>, request: &PlacementRequest<'_>) -> Span {
+    let pool = &request.class.pool;
+    let paid = |(resource, lacking)| u64::try_from(cycle.balances.of(pool, &resource) / i128::from(lacking)).ok();
+    Span(lacking(cycle, pool, &request.needs).and_then(paid).unwrap_or(0).clamp(TURN_MS, MAX_TURN_MS))
 }

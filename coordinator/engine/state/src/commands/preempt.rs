@@ -96,8 +96,23 @@ fn check<'p>(state: &State, preemption: &'p Preemption) -> Result<(Vec<Preemptio
     // Replicas of earlier releases don't check the pools above a victim, and all must agree.
     entitled.retain(|pool, _| state.level >= Level(8) || state.pools.is_leaf(pool));
     let ledger = Ledger::new(state, &preemption.clusters, preemption.fleet.clone(), entitled, held);
-    let reclaiming = Rights { basis: preemption.basis, ..Rights::new(state, &ledger, by, false, state.now) };
-    let moving = preemption.moves.then(|| Rights::new(state, &ledger, by, true, state.now));
+    check_rights(Rights::new(state, &ledger, by, false, state.now), preemption)
+}
+
+impl Preemption {
+    /// Returns true if its gang still has the right to all its victims.
+    pub fn is_allowed_by(&self, rights: Rights<'_>) -> bool {
+        check_rights(rights, self).is_ok()
+    }
+}
+
+fn check_rights<'p>(
+    rights: Rights<'_>,
+    preemption: &'p Preemption,
+) -> Result<(Vec<PreemptionReason>, Stops<'p>), String> {
+    let Rights { state, ledger, by, now, .. } = rights;
+    let reclaiming = Rights { basis: preemption.basis, ..rights };
+    let moving = preemption.moves.then(|| Rights::new(state, ledger, by, true, now));
     let rights = moving.as_ref().unwrap_or(&reclaiming);
     let mut released = PoolAmounts::new();
     let mut seen = BTreeSet::new();
@@ -132,7 +147,7 @@ fn check<'p>(state: &State, preemption: &'p Preemption) -> Result<(Vec<Preemptio
         }
         let reason = rights.reason(workload, Released::by(&released, &workload.pool));
         let reason = reason.ok_or_else(|| format!("there is no reason to preempt {}", victim.key))?;
-        if reason != PreemptionReason::Backfilled && state.protected_until(workload, live) > Some(state.now) {
+        if reason != PreemptionReason::Backfilled && state.protected_until(workload, live) > Some(now) {
             return Err(format!("{} has not reached its minimum run time", victim.key));
         }
         stops.push((victim, reason));

@@ -13,7 +13,6 @@ use std::collections::BTreeMap;
 
 use protocol::ids::{PoolName, Uid, UnixMs};
 use protocol::pool::{Amounts, PoolSpec, Resource};
-use protocol::resources::Resources;
 use protocol::workload::Preemptible;
 
 use super::ledger::{Ledger, NOTHING, of};
@@ -86,24 +85,6 @@ pub fn could_ever_admit(pools: &Pools, pool: &PoolName, gang: &Amounts, preempti
     let is_guaranteed = |spec| over_reservation(spec, pool, &NOTHING, gang).is_none();
     over_limit(pools, &BTreeMap::new(), pool, gang).is_none()
         && (preemptible == Preemptible::Yes || pools.spec(pool).is_some_and(is_guaranteed))
-}
-
-/// Returns the largest request that exceeds no limit of an empty pool, whatever its GPU models.
-pub fn below_all_limits(pools: &Pools, pool: &PoolName) -> Resources {
-    let mut most = Resources { cpu_milli: u64::MAX, memory_mib: u64::MAX, gpu_milli: u64::MAX };
-    for (resource, quota) in
-        pools.with_ancestors(pool).filter_map(|above| pools.spec(above)).flat_map(|spec| &spec.resources.0)
-    {
-        let amount = match resource {
-            Resource::Cpu => &mut most.cpu_milli,
-            Resource::Memory => &mut most.memory_mib,
-            // Requests don't tell their disk.
-            Resource::Disk => return Resources::ZERO,
-            Resource::Gpu | Resource::Model(_) => &mut most.gpu_milli,
-        };
-        *amount = quota.cap().min(*amount);
-    }
-    most
 }
 
 fn shortfall(pool: &PoolName, bound: QuotaBound, resource: &Resource, most: u64, held: u64, needs: u64) -> Shortfall {
@@ -265,6 +246,12 @@ impl Ledger<'_> {
         if self.reserved.get(pool).is_some_and(|reserved| reserved.position == position) {
             self.reserved.remove(pool);
         }
+    }
+
+    /// Releases all quota that is kept for any waiting gang of a pool.
+    pub fn release_all_reserved(&mut self, pool: &PoolName) {
+        self.reserved.remove(pool);
+        self.first_firm.remove(pool);
     }
 
     /// Keeps a pool's reservation for the first non-preemptible gang that waits for it and could ever fit.

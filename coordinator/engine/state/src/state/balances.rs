@@ -4,7 +4,7 @@
 //! Unlike usage, a balance charges nobody for capacity that no one else wanted. The credit of releases before 0.4.0
 //! has the same unit and format, so it continues as the balance.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::ids::{LogIndex, PoolName, UnixMs};
 use protocol::pool::Resource;
@@ -114,10 +114,13 @@ impl Balances {
     /// get a new rate.
     pub fn follow(&mut self, pools: &Pools) {
         let last_reset = self.last_reset;
+        let all = pools.all();
+        let parents: BTreeSet<&PoolName> = all.values().filter_map(|spec| spec.parent.as_ref()).collect();
+        let is_leaf = |pool: &PoolName| all.contains_key(pool) && !parents.contains(pool);
         self.retain(|pool, balance| {
             balance.rate = 0;
             balance.half_life = pools.balance_half_life(pool);
-            !balance.is_empty() && pools.is_leaf(pool) && pools.last_reset(pool) <= last_reset
+            !balance.is_empty() && is_leaf(pool) && pools.last_reset(pool) <= last_reset
         });
         self.last_reset = pools.latest_reset().max(last_reset);
         self.granted.clear();

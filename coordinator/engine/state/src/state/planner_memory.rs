@@ -68,8 +68,8 @@ pub struct LocalMemory {
     pub next_scale_search: Option<UnixMs>,
     /// Since when those searches have lacked the capacity of some cluster.
     pub lacks_frames_since: Option<UnixMs>,
-    /// The progress of the searches that take several plans.
-    pub sweep: Sweep,
+    /// The findings of the last full pass.
+    pub reviewed: Reviewed,
     /// The earmarked nodes of each waiting gang.
     pub earmarks: OrdMap<Uid, Arc<Earmark>>,
     /// Since when gangs with victims have fitted elsewhere.
@@ -84,28 +84,17 @@ pub struct LocalMemory {
     pub recovering: OrdSet<(Uid, AttemptNumber)>,
 }
 
-/// The progress of the searches that take several plans on a large fleet (`queue::review`).
+/// The findings of a full pass on which the plans that only place rely.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Sweep {
-    /// No plan searches before this time.
-    pub pauses_until: Option<UnixMs>,
-    /// The index of the first cluster that is being searched.
-    pub window: usize,
-    /// Whether this sweep also looks for consolidations.
-    pub consolidates: bool,
-    /// The searches that the budget has interrupted, by window.
-    pub unfinished: OrdMap<usize, SearchProgress>,
-    /// The gangs whose reservations have had their turn, by window.
-    pub reserved: OrdMap<usize, OrdSet<Uid>>,
-}
-
-/// The searches for victims in one window of clusters.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct SearchProgress {
-    /// When they began, unless that is in this plan.
-    pub began_at: Option<UnixMs>,
-    /// The gangs for which they have found no victims.
-    pub searched: OrdSet<Uid>,
+pub struct Reviewed {
+    /// The time of the state that the pass has seen.
+    pub at: Option<UnixMs>,
+    /// The clusters in which a gang was left waiting for capacity.
+    pub contended: OrdSet<ClusterName>,
+    /// The first waiting gang of each pool.
+    pub firsts: OrdMap<PoolName, Uid>,
+    /// When the gangs with reserved nodes were expected to start, if that differs from their reservations.
+    pub starts: OrdMap<Uid, Option<UnixMs>>,
 }
 
 /// A placement that is kept for a gang while its capacity is being freed.
@@ -260,7 +249,7 @@ impl PlannerMemory {
         }
     }
 
-    /// Returns when a plan may decide more although nothing has changed: a delay ends, or searches go on.
+    /// Returns when a plan may decide more although nothing has changed: for example, a delay ends.
     pub fn next_plan(&self) -> Option<UnixMs> {
         self.local.next_plan
     }

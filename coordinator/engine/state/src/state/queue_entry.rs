@@ -54,9 +54,9 @@ pub struct EquivalenceClass {
     duration: Option<(Namespace, Option<Span>, Option<Span>)>,
     /// The time after which it has saved or ended, if it declares one. That decides where it may be backfilled. It is
     /// rounded, because exact times would give each workload a class of its own.
-    progress: Option<u64>,
+    pub progress: Option<u64>,
     /// Whether it has lost so much work that it is not backfilled without an estimate.
-    has_lost_work: bool,
+    pub has_lost_work: bool,
     /// The properties that it shares with gangs of other sizes and pools.
     pub family: Arc<Family>,
     /// The needs of each group.
@@ -122,7 +122,7 @@ impl EquivalenceClass {
         let main = main_group(&gang).map(|index| &gang[index]);
         let duration = || (workload.key.namespace.clone(), workload.declared_ms().map(Span), workload.longest_run());
         Self {
-            total: gang.iter().fold(Resources::ZERO, |sum, group| sum + group.each.times(group.count.into())),
+            total: total_of(&gang),
             main: main.map(|group| (group.each, group.count)).unwrap_or_default(),
             pool: workload.pool.clone(),
             priority: spec.priority,
@@ -141,6 +141,19 @@ impl EquivalenceClass {
             max_cost: spec.placement.max_cost_per_hour,
         }
     }
+
+    /// Returns the class without its priority, and with another request for each member of its main group.
+    pub fn with_main_request(&self, each: Resources) -> Self {
+        let mut gang = self.gang.clone();
+        if let Some(main) = main_group(&gang) {
+            gang[main].each = each;
+        }
+        Self { total: total_of(&gang), main: (each, self.main.1), priority: 0, gang, ..self.clone() }
+    }
+}
+
+fn total_of(gang: &[GroupNeed]) -> Resources {
+    gang.iter().fold(Resources::ZERO, |sum, group| sum + group.each.times(group.count.into()))
 }
 
 impl Family {
@@ -191,7 +204,7 @@ pub struct EquivalenceClasses {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PoolClasses {
     /// The queue keys of each class.
-    members: OrdMap<Arc<EquivalenceClass>, OrdSet<QueueKey>>,
+    pub members: OrdMap<Arc<EquivalenceClass>, OrdSet<QueueKey>>,
     /// The classes by their first workload.
     pub heads: OrdMap<QueueKey, Arc<EquivalenceClass>>,
 }

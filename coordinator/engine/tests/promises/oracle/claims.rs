@@ -7,6 +7,7 @@ use engine::commands::Preemption;
 use protocol::ids::Uid;
 use protocol::workload::GroupNeed;
 
+use super::owed::awaited_end_ms;
 use super::quotas::is_within_limits;
 use super::snapshot::{Job, Site, Snapshot, dimensions};
 
@@ -93,6 +94,16 @@ impl Claims {
             let sites = job.sites.iter().cloned().collect();
             self.claims
                 .insert(job.workload.uid, Claim { job: job.clone(), sites, nodes: BTreeSet::new(), seen_ms: now_ms });
+        }
+        // A claim may also wait for a job that is declared to end within its grace period.
+        let awaited = snapshot.running.iter().filter(|tenant| awaited_end_ms(tenant, now_ms).is_some());
+        let clusters: BTreeSet<_> = awaited.map(|tenant| &tenant.attempt.cluster).collect();
+        for job in &snapshot.waiting {
+            if let Some(claim) = self.claims.get_mut(&job.workload.uid)
+                && claim.sites.iter().any(|(cluster, _)| clusters.contains(cluster))
+            {
+                claim.seen_ms = now_ms;
+            }
         }
         self.claims.retain(|_, claim| now_ms <= claim.seen_ms + LINGER_MS);
         self.announced.retain(|uid| self.claims.contains_key(uid));

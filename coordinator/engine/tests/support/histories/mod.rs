@@ -215,6 +215,7 @@ impl History {
             let before = (&self.memory, &mut self.plan_cache);
             let mut variant = plan_again(&self.state, &self.fleet.capacity, before, UnixMs(self.now), bounds);
             variant.waiting = plan.waiting.clone();
+            variant.work = plan.work;
             if variant != *plan {
                 return Err(format!("with {explained} explanations the plan is {variant:?}\n  and not {plan:?}"));
             }

@@ -22,6 +22,7 @@ use crate::activity::is_idle_on;
 use crate::capacity::IDLE_AFTER_MS;
 use crate::lifecycle::{LifecycleEvent, Phase};
 use crate::placement::clusters::TargetCluster;
+use crate::placement::free_capacity::FreeCapacity;
 use crate::placement::plan_cache::NodeRows;
 use crate::queue::PlanContext;
 use crate::queue::balances::behind_ms;
@@ -60,6 +61,23 @@ pub(super) struct Cost {
     pub(super) work: u64,
 }
 
+/// Some of a cluster's GPU models. Those beyond the 64th share the last bit.
+#[derive(Clone, Copy, Default)]
+pub(super) struct ModelSet(u64);
+
+impl ModelSet {
+    pub(super) const ALL: Self = Self(u64::MAX);
+
+    pub(super) fn of(models: impl Iterator<Item = u16>) -> Self {
+        Self(models.fold(0, |bits, model| bits | 1 << model.min(63)))
+    }
+
+    /// Returns true if members on these models may be in the way of a gang that accepts `wanted`.
+    pub(super) fn matters_to(self, wanted: Self) -> bool {
+        wanted.0 == u64::MAX || self.0 & wanted.0 != 0
+    }
+}
+
 /// Equal members on one node.
 #[derive(Clone, Copy)]
 pub(in crate::queue) struct Share {
@@ -79,6 +97,8 @@ pub(in crate::queue) struct Candidate<'a> {
     pub(super) members: Cow<'a, [GroupPlacement]>,
     pub(super) shares: SmallVec<[Share; 1]>,
     pub(super) total: Resources,
+    /// The models of its nodes.
+    pub(super) models: ModelSet,
     pub(super) cost: Cost,
     /// The step of its attained service, in pools that serve the least served first.
     attained: u64,
@@ -103,6 +123,7 @@ impl Candidate<'_> {
 pub(in crate::queue) struct PoolCandidates<'a> {
     pub(in crate::queue) name: &'a PoolName,
     pub(super) indices: Vec<usize>,
+    pub(super) models: ModelSet,
     is_least_served: bool,
     has_min_run_time: bool,
     /// The GPUs of all of them, and of the largest, in thousandths.
@@ -223,6 +244,7 @@ impl<'a> Candidates<'a> {
             self.pools.push(PoolCandidates {
                 name,
                 indices: vec![],
+                models: ModelSet::default(),
                 is_least_served: state.pools.spec(name).is_some_and(|spec| spec.order == QueueOrder::LeastServed),
                 has_min_run_time: state.pools.min_run_time(name).0 > 0,
                 gpus: 0,
@@ -251,6 +273,7 @@ impl<'a> Candidates<'a> {
             shares: shares.collect(),
             total: total(&*members),
             members,
+            models: ModelSet::default(),
             cost: Cost::default(),
             attained: 0,
             min_run_until: None,
@@ -261,7 +284,13 @@ impl<'a> Candidates<'a> {
     }
 
     /// Sorts and indexes the candidates once all are added.
-    pub(in crate::queue) fn index(&mut self, nodes: usize, ledger: &Ledger<'_>, balances: &Balances) {
+    pub(in crate::queue) fn index(
+        &mut self,
+        capacity: &FreeCapacity,
+        nodes: usize,
+        ledger: &Ledger<'_>,
+        balances: &Balances,
+    ) {
         self.pools.iter_mut().for_each(|pool| pool.borrows = ledger.borrows(pool.name));
         let leads = Vec::from_iter(self.pools.iter().map(|pool| lead(balances, ledger, pool.name)));
         self.all.iter_mut().for_each(|candidate| candidate.cost.ahead = Reverse(leads[candidate.pool]));
@@ -278,6 +307,8 @@ impl<'a> Candidates<'a> {
             }
             let pool = &mut self.pools[candidate.pool];
             pool.indices.push(index);
+            candidate.models = ModelSet::of(candidate.shares.iter().filter_map(|share| capacity.sku(share.row)));
+            pool.models.0 |= candidate.models.0;
             pool.has_shares |= candidate.members.iter().any(|group| is_share(&group.each));
             pool.has_cpu_only |= candidate.total.gpu_milli == 0;
             pool.gpus += candidate.total.gpu_milli;

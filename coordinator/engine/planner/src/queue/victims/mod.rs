@@ -18,5 +18,5 @@ mod trial;
 
 pub(super) use candidates::{Candidates, Kind};
 pub(super) use scope::Scope;
-pub(super) use search::{Failure, Query, VictimSet};
+pub(super) use search::{Query, VictimSet};
 pub(super) use selection::Pick;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use protocol::ids::{PoolName, UnixMs};
 use protocol::pool::{Amounts, Resource};
 
-use super::candidates::{Candidate, Candidates, Cost, Kind, PoolCandidates};
+use super::candidates::{Candidate, Candidates, Cost, Kind, ModelSet, PoolCandidates};
 use crate::commands::PreemptionBasis;
 use crate::quota::ledger::NOTHING;
 use crate::quota::reclaim::{Released, Rights, is_gpu};
@@ -131,7 +131,8 @@ impl Right {
 }
 
 impl Offers {
-    pub(super) fn new(candidates: &Candidates<'_>, rights: &Rights<'_>, scope: Scope<'_>) -> Self {
+    /// Returns the offers on nodes with any of these models.
+    pub(super) fn new(candidates: &Candidates<'_>, rights: &Rights<'_>, scope: Scope<'_>, models: ModelSet) -> Self {
         let mut all = vec![None; candidates.all.len()];
         let mut turns = vec![Turns::default(); candidates.pools.len()];
         let may_lose = |pool: &PoolCandidates<'_>| match rights.basis {
@@ -139,13 +140,18 @@ impl Offers {
             _ => scope.spared.is_none_or(|spared| !spared.contains(pool.name)),
         };
         for (pool, turns) in candidates.pools.iter().zip(&mut turns) {
-            if !(scope.other_pools && may_lose(pool)) && *pool.name != rights.by.pool {
+            if !pool.models.matters_to(models)
+                || (!(scope.other_pools && may_lose(pool)) && *pool.name != rights.by.pool)
+            {
                 continue;
             }
             *turns = Turns::of(pool.name, rights);
             let right = right_in(pool, rights, scope);
-            for candidate in
-                pool.indices.iter().map(|index| &candidates.all[*index]).filter(|candidate| !candidate.is_taken)
+            for candidate in pool
+                .indices
+                .iter()
+                .map(|index| &candidates.all[*index])
+                .filter(|candidate| !candidate.is_taken && candidate.models.matters_to(models))
             {
                 all[candidate.index] = right(candidate);
             }

@@ -12,7 +12,7 @@ use protocol::resources::Resources;
 use protocol::workload::GroupNeed;
 use smallvec::SmallVec;
 
-use super::candidates::{Cost, Kind};
+use super::candidates::{Cost, Kind, ModelSet};
 use super::domains;
 use super::scope::{Offer, Offers, Scope, Tier, was_preempted, yielded_in_vain};
 use super::selection::{Pick, Selection};
@@ -89,10 +89,9 @@ impl VictimSet<'_> {
 }
 
 /// The reason why a search found nothing.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::queue) enum Failure {
+enum Failure {
     Capacity,
-    /// Victims in clusters that were not surveyed might help.
+    /// Another order of the nodes would not help.
     Quota,
 }
 
@@ -129,22 +128,21 @@ impl<'a> Query<'_, 'a> {
         &self,
         surveys: &mut BTreeMap<usize, Survey<'a>>,
         work: &mut usize,
-    ) -> Result<VictimSet<'a>, Failure> {
-        let mut survey = surveys.remove(&self.cluster).ok_or(Failure::Capacity)?;
-        let offers = self.offers(&survey, work);
+    ) -> Option<VictimSet<'a>> {
+        let mut survey = surveys.remove(&self.cluster)?;
         let shapes = self.target.shapes(self.gang, ModelOrder::InOrder, Some(self.owner));
+        // A pod rule may wait for a victim on any node.
+        let may_use_any = shapes.iter().any(|shape| shape.each.gpu_milli == 0 || shape.filters.is_some());
+        let models = if may_use_any { ModelSet::ALL } else { ModelSet::of(shapes.iter().flat_map(GroupShape::models)) };
+        let offers = self.offers(&survey, models, work);
         if self.scope.is_some() && self.gang.iter().any(GroupNeed::requires_domains) {
             *work += self.target.nodes().len() / 8;
         }
-        let mut failure = Failure::Capacity;
         let forms = domains::forms(shapes, &survey, &offers, self.access, self.target);
-        let sets = forms.iter().filter_map(|shapes| {
-            let found = self.search((&mut survey, surveys), &offers, shapes, work);
-            found.inspect_err(|own| failure = failure.max(*own)).ok()
-        });
+        let sets = forms.iter().filter_map(|shapes| self.search((&mut survey, surveys), &offers, shapes, work).ok());
         let best = VictimSet::cheapest(sets.take(COMPARED_DOMAINS).collect(), |_| ());
         surveys.insert(self.cluster, survey);
-        best.ok_or(failure)
+        best
     }
 
     /// Returns victims in any surveyed cluster that give the gang quota for `held`, if there are enough.
@@ -212,7 +210,7 @@ impl<'a> Query<'_, 'a> {
         found
     }
 
-    fn offers(&self, survey: &Survey<'_>, work: &mut usize) -> Offers {
+    fn offers(&self, survey: &Survey<'_>, models: ModelSet, work: &mut usize) -> Offers {
         let Some(scope) = self.scope else { return Offers::default() };
         let candidates = &survey.candidates;
         *work += if scope.other_pools {
@@ -221,7 +219,7 @@ impl<'a> Query<'_, 'a> {
             candidates.all.len() / 256
         };
         *work += if scope.overtakes { candidates.slow_claims.len() / 4 } else { 0 };
-        Offers::new(candidates, self.rights, scope)
+        Offers::new(candidates, self.rights, scope, models)
     }
 }
 
@@ -409,7 +407,7 @@ impl<'s, 'a> Search<'s, 'a> {
         }
         let mut offers = vec![];
         for (cluster, survey) in others.iter().chain([(&self.query.cluster, &*self.trial.survey)]) {
-            let there = self.query.offers(survey, &mut self.trial.work);
+            let there = self.query.offers(survey, ModelSet::ALL, &mut self.trial.work);
             let candidates = there.in_order.iter().map(|index| &survey.candidates.all[*index as usize]);
             offers.extend(
                 candidates

@@ -28,7 +28,7 @@ pub(super) struct Trial<'t, 'a> {
     nodes: BTreeMap<u32, TrialNode>,
     /// By group: an upper bound on the members that fit. It saves nearly all real searches.
     room: Vec<u128>,
-    /// In the units of `queue::review`.
+    /// The nodes that were visited, weighted by their cost.
     pub(super) work: usize,
 }
 

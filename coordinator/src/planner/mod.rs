@@ -4,16 +4,28 @@
 //! submissions and reads never wait for it. There is one plan at a time. The next one is due once state
 //! or capacity has changed or the last plan has asked for it, and once a second in any case, because backoffs end by
 //! time alone.
+//!
+//! On a small fleet a plan is one full pass. On a large one it only places, and the `reviewer` makes the full passes
+//! beside it.
+
+mod requests;
+mod reviewer;
+#[cfg(test)]
+mod tests;
+mod totals;
 
 use std::sync::Arc;
 
 use engine::capacity::Capacity;
-use engine::closed_nodes;
 use engine::commands::Command;
-use engine::plan::{Plan, PlanCache, PlanLimits, PlannerMemory, plan_again};
+use engine::plan::{Plan, PlanCache, PlannerMemory, SMALL_FLEET, size};
 use engine::state::State;
 use protocol::ids::{MonotonicMs, Uid, UnixMs, WorkloadKey};
 
+use self::requests::{Finished, MadePlan, Task};
+pub use self::requests::{FinishedPlan, PlanRequest};
+use self::reviewer::Reviewer;
+pub use self::totals::{DURATION_BOUNDS_MS, LaneTotals, PlanningTotals};
 use crate::replica::Now;
 
 /// The time between two plans while nothing changes, in ms.
@@ -66,66 +78,14 @@ pub struct Planner {
     remembered_at: Option<MonotonicMs>,
     /// Results that the next plan reuses for unchanged clusters.
     cache: PlanCache,
-}
-
-/// A plan that is to be made, with copies of everything on which it depends.
-pub struct PlanRequest {
-    number: u64,
-    state: State,
-    capacity: Capacity,
-    memory: PlannerMemory,
-    cache: PlanCache,
-    at: UnixMs,
-    kept_ended: usize,
-}
-
-/// A plan that was made.
-pub struct FinishedPlan {
-    number: u64,
-    plan: Plan,
-    /// Whether the plan explains why workloads wait.
-    explains: bool,
-    /// Whether it leaves any workload in the queue.
-    has_backlog: bool,
-    /// The time from its request until the plan for which it asks, in ms.
-    continues_in_ms: Option<u64>,
-    to_archive: Vec<(WorkloadKey, Uid)>,
-    /// The commands for cordoned nodes that have left or returned.
-    departures: Vec<Command>,
-    cache: PlanCache,
-}
-
-impl std::fmt::Debug for PlanRequest {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("PlanRequest").field("number", &self.number).finish_non_exhaustive()
-    }
-}
-
-impl std::fmt::Debug for FinishedPlan {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("FinishedPlan").field("number", &self.number).finish_non_exhaustive()
-    }
-}
-
-impl PlanRequest {
-    /// Makes the plan. The replica needs the result as
-    /// [`Input::Planned`](crate::replica::Input::Planned).
-    pub fn run(self) -> FinishedPlan {
-        let Self { number, state, capacity, memory, mut cache, at, kept_ended } = self;
-        let to_archive = state.to_archive(state.now.max(at), kept_ended);
-        let limits = PlanLimits::quick(MAX_BINDINGS, &state, &capacity);
-        let plan = plan_again(&state, &capacity, (&memory, &mut cache), at, limits);
-        FinishedPlan {
-            number,
-            explains: limits.explained > 0,
-            has_backlog: plan.bindings.len() < state.queue_length(),
-            continues_in_ms: plan.memory.next_plan().map(|next| next.0.saturating_sub(at.0)),
-            plan,
-            to_archive,
-            departures: closed_nodes::departures(&state, &capacity, at),
-            cache,
-        }
-    }
+    /// The largest [`size`] at which a plan is a full pass.
+    small_fleet: usize,
+    /// Whether the fleet was larger at the last plan.
+    has_two_lanes: bool,
+    /// Whether the last plan has left workloads that fit to the next one.
+    is_cut_short: bool,
+    reviewer: Reviewer,
+    totals: PlanningTotals,
 }
 
 impl Planner {
@@ -147,12 +107,24 @@ impl Planner {
             memory: PlannerMemory::new(reclaim_after_ms),
             remembered_at: None,
             cache: PlanCache::default(),
+            small_fleet: SMALL_FLEET,
+            has_two_lanes: false,
+            is_cut_short: false,
+            reviewer: Reviewer::default(),
+            totals: PlanningTotals::default(),
         }
+    }
+
+    /// Sets the largest [`size`] at which a plan is a full pass.
+    #[must_use]
+    pub fn with_small_fleet(self, small_fleet: usize) -> Self {
+        Self { small_fleet, ..self }
     }
 
     /// Notes that the capacity changed.
     pub fn capacity_changed(&mut self) {
         self.changed = true;
+        self.reviewer.capacity_changed();
     }
 
     /// Notes that the state changed.
@@ -162,16 +134,24 @@ impl Planner {
 
     /// Forgets everything: this replica no longer leads, or its state was replaced.
     pub fn forget(&mut self) {
-        let number = self.number;
-        *self = Planner { changed: true, number, ..Planner::new(self.reclaim_after_ms, self.kept_ended) };
+        let Self { number, small_fleet, totals, .. } = *self;
+        *self = Planner {
+            changed: true,
+            number,
+            small_fleet,
+            totals,
+            ..Planner::new(self.reclaim_after_ms, self.kept_ended)
+        };
     }
 
     /// Continues with the memory of the previous leader, or with its own after the log's time has jumped.
     /// A plan that is being made is outdated, because it has the earlier memory.
     pub fn continue_with(&mut self, memory: &PlannerMemory, now: UnixMs) {
         self.memory = memory.taken_up(now, self.reclaim_after_ms);
+        self.number += 1;
         self.is_planning = false;
         self.changed = true;
+        self.reviewer = Reviewer::default();
     }
 
     /// Returns the last plan of this term, unless the fleet and the queue were too large for it to explain waits.
@@ -184,6 +164,26 @@ impl Planner {
         &self.memory
     }
 
+    /// Returns the work of all plans and reviews of this process.
+    pub fn totals(&self) -> PlanningTotals {
+        self.totals
+    }
+
+    /// Returns false if [`Self::request_review`] would certainly return nothing.
+    pub fn may_review(&self, state: &State, now: MonotonicMs) -> bool {
+        self.has_two_lanes && !self.is_planning && self.reviewer.may_be_due(state, now, self.is_cut_short)
+    }
+
+    /// Returns a request for the next review, if one is due. The commands of the last plan must have been applied.
+    pub fn request_review(&mut self, state: &State, capacity: &Capacity, now: Now) -> Option<PlanRequest> {
+        if !self.may_review(state, now.mono) {
+            return None;
+        }
+        // Reviews are numbered like plans, so that the result of a forgotten one matches no later one.
+        let cache = self.reviewer.begin(self.number, state, capacity, now.mono)?;
+        Some(self.request_for(Task::Review, state, capacity, cache, now))
+    }
+
     /// Returns whether the next plan should be made.
     pub fn is_due(&self, state: &State, now: MonotonicMs) -> bool {
         let is_idle = self.requested_at.is_none_or(|at| now.since(at) >= IDLE_MS);
@@ -192,7 +192,8 @@ impl Planner {
             if state.submitted > self.submitted { self.rests_for_submissions_until } else { self.rests_until };
         // Without a backlog, a new workload will probably fit, and need not wait for the end of the rest.
         let is_first = || !self.has_backlog && state.queue_length() > 0;
-        !self.is_planning && (is_idle || (has_work && (now >= rests_until || is_first())))
+        !self.is_planning
+            && (is_idle || self.reviewer.has_proposals() || (has_work && (now >= rests_until || is_first())))
     }
 
     /// Returns a request for the next plan.
@@ -202,27 +203,59 @@ impl Planner {
         self.submitted = state.submitted;
         self.requested_at = Some(now.mono);
         self.is_planning = true;
+        self.has_two_lanes = size(state, capacity) > self.small_fleet;
+        let task = match self.has_two_lanes {
+            true => Task::Place(self.reviewer.take_proposals()),
+            false => {
+                self.reviewer = Reviewer::default();
+                Task::FullPlan
+            }
+        };
+        let cache = std::mem::take(&mut self.cache);
+        self.request_for(task, state, capacity, cache, now)
+    }
+
+    fn request_for(&self, task: Task, state: &State, capacity: &Capacity, cache: PlanCache, now: Now) -> PlanRequest {
         PlanRequest {
             number: self.number,
+            task,
             state: state.clone(),
             capacity: capacity.clone(),
             memory: self.memory.clone(),
-            cache: std::mem::take(&mut self.cache),
+            cache,
             at: now.unix,
             kept_ended: self.kept_ended,
         }
     }
 
     /// Takes a plan, and returns its commands. They must be applied, in this order, before the next plan.
-    /// An outdated plan has none.
+    /// An outdated plan has none, and neither has a review.
     pub fn take(&mut self, finished: FinishedPlan, state: &State, now: MonotonicMs) -> Vec<Command> {
-        let FinishedPlan { number, mut plan, explains, has_backlog, continues_in_ms, to_archive, departures, cache } =
-            finished;
-        if number != self.number || !self.is_planning {
-            return vec![];
+        let FinishedPlan { number, result, continues_in_ms, cache } = finished;
+        match result {
+            Finished::Plan(made) if number == self.number && self.is_planning => {
+                self.cache = cache;
+                self.continues_at = self.requested_at.zip(continues_in_ms).map(|(at, ms)| at.plus(ms));
+                self.take_plan(*made, state, now)
+            }
+            Finished::Plan(_) => vec![],
+            Finished::Review(proposals) => {
+                let work = proposals.work;
+                if let Some(took) = self.reviewer.finish(number, proposals, cache, continues_in_ms, now) {
+                    self.totals.reviews.add(work, took);
+                }
+                vec![]
+            }
         }
+    }
+
+    fn take_plan(&mut self, made: MadePlan, state: &State, now: MonotonicMs) -> Vec<Command> {
+        let MadePlan { mut plan, explains, has_backlog, to_archive, departures } = made;
         self.is_planning = false;
-        self.cache = cache;
+        self.is_cut_short = plan.bindings.len() >= MAX_BINDINGS;
+        if plan.memory.claims.len() != self.memory.claims.len() {
+            self.reviewer.claims_changed();
+        }
         self.memory = std::mem::take(&mut plan.memory);
         let mut commands = commands(&mut plan, to_archive);
         let took = self.requested_at.map_or(0, |at| now.since(at));
@@ -233,7 +266,7 @@ impl Planner {
         self.rests_until = now.plus(rest(REST));
         self.rests_for_submissions_until = now.plus(rest(1));
         self.has_backlog = has_backlog;
-        self.continues_at = self.requested_at.zip(continues_in_ms).map(|(at, ms)| at.plus(ms));
+        self.totals.add_plan(&plan, took);
         commands.extend(departures);
         commands.extend(self.remember(state, now));
         self.last = explains.then(|| Arc::new(plan));
@@ -280,76 +313,4 @@ fn commands(plan: &mut Plan, to_archive: Vec<(WorkloadKey, Uid)>) -> Vec<Command
         .chain(grants)
         .chain(ticks)
         .collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn now(ms: u64) -> Now {
-        Now { mono: MonotonicMs(ms), unix: UnixMs(ms) }
-    }
-
-    fn planner() -> Planner {
-        Planner::new(0, 0)
-    }
-
-    /// Makes a plan that takes this long, and returns it to the planner.
-    fn plan(planner: &mut Planner, from: u64, took: u64) {
-        let state = State::default();
-        let finished = planner.request(&state, &Capacity::default(), now(from)).run();
-        planner.take(finished, &state, MonotonicMs(from + took));
-    }
-
-    #[test]
-    fn planning_is_throttled_and_periodic() {
-        let (mut planner, state) = (planner(), State::default());
-        assert!(planner.is_due(&state, MonotonicMs(0)));
-        plan(&mut planner, 0, 20);
-        assert!(!planner.is_due(&state, MonotonicMs(999)) && planner.is_due(&state, MonotonicMs(1_000)));
-        planner.state_changed();
-        assert!(
-            !planner.is_due(&state, MonotonicMs(79)) && planner.is_due(&state, MonotonicMs(80)),
-            "it rests for three times 20 ms"
-        );
-        plan(&mut planner, 80, 0);
-        planner.capacity_changed();
-        assert!(!planner.is_due(&state, MonotonicMs(89)) && planner.is_due(&state, MonotonicMs(90)));
-    }
-
-    #[test]
-    fn submission_shortens_rest() {
-        let mut planner = planner();
-        plan(&mut planner, 0, 20);
-        let mut state = State::default();
-        state.submitted += 1;
-        planner.state_changed();
-        assert!(!planner.is_due(&state, MonotonicMs(39)));
-        assert!(planner.is_due(&state, MonotonicMs(40)));
-    }
-
-    #[test]
-    fn plan_is_due_when_the_last_one_asks() {
-        let mut planner = planner();
-        let state = State::default();
-        let finished = planner.request(&state, &Capacity::default(), now(100)).run();
-        planner.take(FinishedPlan { continues_in_ms: Some(300), ..finished }, &state, MonotonicMs(101));
-        assert!(!planner.is_due(&state, MonotonicMs(399)));
-        assert!(planner.is_due(&state, MonotonicMs(400)));
-    }
-
-    #[test]
-    fn plans_run_serially_and_stale_results_are_ignored() {
-        let (mut planner, state) = (planner(), State::default());
-        let outdated = planner.request(&state, &Capacity::default(), now(0));
-        planner.state_changed();
-        assert!(!planner.is_due(&state, MonotonicMs(5_000)));
-        planner.forget();
-        assert!(planner.is_due(&state, MonotonicMs(5_000)));
-        let current = planner.request(&state, &Capacity::default(), now(5_000));
-        planner.take(outdated.run(), &state, MonotonicMs(5_001));
-        assert!(planner.last_plan().is_none() && !planner.is_due(&state, MonotonicMs(9_000)));
-        planner.take(current.run(), &state, MonotonicMs(5_002));
-        assert!(planner.last_plan().is_some());
-    }
 }

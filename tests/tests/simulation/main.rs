@@ -136,10 +136,14 @@ fn each_tick_gets_one_run() {
     assert!(total.occurrences.of(Occurrence::MissedEntries) <= SCHEDULE_SEEDS / 10);
     let symptoms = ["a second run", "is alive, despite", "follows a lost one"];
     for (bug, symptom) in planted::all(Scenario::Schedules).into_iter().zip(symptoms) {
-        let total = sweep(&Sweep { bug: Some(bug), ..with_schedules(0) }, |_| {});
-        let found = total.violations.first().and_then(|report| report.violation.as_ref()).map(|found| &found.what);
-        println!("{}: {} seeds, {found:?}", bug.name, total.seeds);
-        assert!(found.is_some_and(|what| what.contains(symptom)), "{}", bug.name);
+        // In some seeds a bug breaks another rule first.
+        let shows_symptom = |seed: u64| {
+            let total = sweep(&Sweep { bug: Some(bug), seeds: seed..seed + 1, ..with_schedules(0) }, |_| {});
+            let found = total.violations.first().and_then(|report| report.violation.as_ref()).map(|found| &found.what);
+            println!("{}: seed {seed}, {found:?}", bug.name);
+            found.is_some_and(|what| what.contains(symptom))
+        };
+        assert!((0..SCHEDULE_SEEDS).any(shows_symptom), "{}", bug.name);
     }
 }
 

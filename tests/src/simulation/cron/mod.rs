@@ -80,7 +80,7 @@ impl Simulation {
         if self.calm || !self.dice.operator.chance(LEAPS) {
             return;
         }
-        let leap_s = self.dice.operator.between(20, 600);
+        let leap_s = self.dice.operator.between(20, 1_200);
         let what = format!("the dates of all replicas advance by {leap_s} s");
         self.judge.record_fact(self.now_us, &Fact::Fault { what });
         for replica in 0..REPLICAS {

@@ -22,9 +22,11 @@ mod grace;
 mod ingest;
 mod jobs;
 mod kubernetes_api;
+mod kueue;
 mod landing;
 mod load;
 mod nodes;
+mod objects;
 mod past;
 mod plan;
 mod quality;
@@ -65,6 +67,8 @@ enum Name {
     Quality,
     /// Gangs on 200 simulated nodes through the real scheduler, compared with plain Jobs
     Landing,
+    /// Latency, reclaim and cost on 200 full simulated nodes, compared with the real Kueue
+    Kueue,
     /// The cost of scheduling gates alone, as in dispatch and start-latency
     Gates,
     /// An agent with 5,000 Kubernetes nodes and 100,000 pods
@@ -138,6 +142,7 @@ fn main() -> ExitCode {
         Name::Quality => quality::run(args.quick, args.save),
         Name::Gates => landing::gates::run(args.quick),
         Name::Landing => landing::run(args.quick),
+        Name::Kueue => kueue::run(args.quick),
         Name::AgentScale => agent_scale::run(args.quick),
         Name::Dispatch => dispatch::run(args.quick),
         Name::StartLatency => start_latency::run(args.quick),

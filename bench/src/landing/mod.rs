@@ -2,8 +2,8 @@
 //! get the same jobs in the same order and at the same pace, and none ends. Allocation is read from the API server,
 //! and counts complete gangs only. kube-scheduler has its default profile.
 
-mod cluster;
-mod gangs;
+pub mod cluster;
+pub mod gangs;
 pub mod gates;
 mod plans;
 

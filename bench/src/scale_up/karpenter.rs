@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use kube::api::{Api, ListParams};
-use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
+use kube::core::DynamicObject;
 use serde_json::{Value, json};
 use testbed::fake::FAKE_LABEL;
 use testbed::process::{Lifetime, Process, Program};
 use testbed::{Binaries, ControlPlane, Settings, Tool};
 
 use crate::federation::free_ports;
+use crate::objects;
 
 /// The time from the purchase of a node until it registers.
 pub const BOOT_TIME: Duration = Duration::from_secs(10);
@@ -61,24 +62,17 @@ impl Cloud {
         };
         let cloud = Self { _karpenter: program.start()?, plane };
         for object in node_pool(stock) {
-            let api = cloud
-                .api(object["apiVersion"].as_str().unwrap_or_default(), object["kind"].as_str().unwrap_or_default());
-            api.create(&Default::default(), &serde_json::from_value(object)?).await?;
+            objects::create(cloud.plane.client(), &object).await?;
         }
-        super::until("a ready NodePool", async || {
-            let pool = cloud.api("karpenter.sh/v1", "NodePool").get("gpu").await?;
-            let mut conditions = pool.data["status"]["conditions"].as_array().into_iter().flatten();
-            Ok(conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True"))
+        objects::until("a ready NodePool", async || {
+            Ok(objects::has_condition(&cloud.api("karpenter.sh/v1", "NodePool").get("gpu").await?, "Ready"))
         })
         .await?;
         Ok(cloud)
     }
 
     fn api(&self, api_version: &str, kind: &str) -> Api<DynamicObject> {
-        let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
-        let mut resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, kind));
-        resource.plural = if kind.ends_with('s') { format!("{kind}es") } else { format!("{kind}s") }.to_lowercase();
-        Api::all_with(self.plane.client(), &resource)
+        objects::api(self.plane.client(), api_version, kind)
     }
 
     /// Returns the number of machines that are paid for now.

@@ -18,6 +18,7 @@ use testbed::Binaries;
 use self::karpenter::{BOOT_TIME, Cloud, NAMESPACE};
 use crate::clients::tidewater::Submitter;
 use crate::federation::{CLUSTERS, Federation};
+use crate::objects::until;
 use crate::result::{Figures, load_average, quantile, round, table};
 
 /// The variable with the measured program, which is set inside the network namespace.
@@ -82,15 +83,6 @@ pub fn run(quick: bool) -> Result<Figures> {
         json.insert(key.into(), value);
     }
     Ok(Figures { table, json })
-}
-
-async fn until(what: &str, mut is_done: impl AsyncFnMut() -> Result<bool>) -> Result<()> {
-    let began = Instant::now();
-    while !is_done().await? {
-        ensure!(began.elapsed() < TIMEOUT, "no {what} within {TIMEOUT:?}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    Ok(())
 }
 
 async fn until_running(cloud: &Cloud, pods: usize) -> Result<BTreeSet<String>> {

@@ -32,6 +32,7 @@ fn sources(tool: Tool) -> &'static [&'static str] {
         // This is the first of Volcano's programs to start.
         Tool::VolcanoWebhooks => &["installer/volcano-development.yaml"],
         Tool::Karpenter => &["pkg/apis/crds", "kwok/apis/crds"],
+        Tool::Kueue => &["config/components/crd/bases", "config/components/webhook/manifests.yaml"],
         _ => &[],
     }
 }

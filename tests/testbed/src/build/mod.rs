@@ -149,6 +149,11 @@ impl Binaries {
         Ok(self.manifests(tool)?.definitions)
     }
 
+    /// Returns the configurations of this program's admission webhooks.
+    pub fn webhooks(&self, tool: Tool) -> Result<Vec<serde_json::Value>, BuildError> {
+        Ok(self.manifests(tool)?.webhooks)
+    }
+
     /// Returns the ClusterTrainingRuntimes that come with Kubeflow Trainer. No control plane has
     /// them until a test creates them.
     pub fn training_runtimes(&self) -> Result<Vec<serde_json::Value>, BuildError> {

@@ -33,6 +33,7 @@ impl Tool {
             Tool::VolcanoControllers => "volcano.sh/volcano/cmd/controller-manager",
             Tool::VolcanoScheduler => "volcano.sh/volcano/cmd/scheduler",
             Tool::Karpenter => "sigs.k8s.io/karpenter/kwok",
+            Tool::Kueue => "sigs.k8s.io/kueue/cmd/kueue",
         }
     }
 
@@ -50,6 +51,7 @@ impl Tool {
             Tool::MpiOperator | Tool::Trainer => &OPERATORS,
             Tool::VolcanoWebhooks | Tool::VolcanoControllers | Tool::VolcanoScheduler => &VOLCANO,
             Tool::Karpenter => &KARPENTER,
+            Tool::Kueue => &KUEUE,
         }
     }
 
@@ -106,6 +108,7 @@ static KUBERAY: Module = module!("kuberay", "-s -w");
 static SPARK_OPERATOR: Module = module!("spark-operator", "-s -w");
 static OPERATORS: Module = module!("operators", "-s -w", "tools.go", "training/main.go", "mpi/main.go");
 static KARPENTER: Module = module!("karpenter", "-s -w");
+static KUEUE: Module = module!("kueue", "-s -w");
 static VOLCANO: Module = module!("volcano", "-s -w");
 /// NVML functions are resolved when they are called, from whichever library is loaded then.
 static DEVICE_PLUGIN: Module = Module {
@@ -125,7 +128,7 @@ impl Module {
         // that every request passes through, in those that benchmarks time, and in the standard library, which all
         // programs then share.
         let compiler: &[&str] = match self.name {
-            "etcd" | "kubernetes" => &["-gcflags=all=-dwarf=0"],
+            "etcd" | "kubernetes" | "kueue" => &["-gcflags=all=-dwarf=0"],
             "kwok" | "karpenter" => &["-gcflags=all=-dwarf=0 -l", "-gcflags=std=-dwarf=0"],
             _ => &["-gcflags=all=-dwarf=0 -N -l", "-gcflags=std=-dwarf=0"],
         };

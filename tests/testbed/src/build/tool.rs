@@ -45,11 +45,13 @@ pub enum Tool {
     VolcanoScheduler,
     /// Karpenter with its kwok provider, which adds fake nodes.
     Karpenter,
+    /// Kueue, with which a benchmark compares Tidewater.
+    Kueue,
 }
 
 impl Tool {
     /// All programs.
-    pub const ALL: [Tool; 21] = [
+    pub const ALL: [Tool; 22] = [
         Tool::Etcd,
         Tool::ApiServer,
         Tool::ControllerManager,
@@ -71,6 +73,7 @@ impl Tool {
         Tool::VolcanoControllers,
         Tool::VolcanoScheduler,
         Tool::Karpenter,
+        Tool::Kueue,
     ];
 
     /// Returns the program's file name.
@@ -97,6 +100,7 @@ impl Tool {
             Tool::VolcanoControllers => "volcano-controllers",
             Tool::VolcanoScheduler => "volcano-scheduler",
             Tool::Karpenter => "karpenter",
+            Tool::Kueue => "kueue",
         }
     }
 }

@@ -66,7 +66,7 @@ impl Kueue {
 
     async fn create_queues(&self, fleet: Fleet) -> Result<()> {
         for object in queues(fleet) {
-            // It fails until the webhooks are served.
+            // Creation fails until the webhooks are served.
             let is_created = async || Ok(objects::create(self.client.clone(), &object).await.is_ok());
             until(&format!("accepted {object}"), is_created).await?;
         }

@@ -310,3 +310,16 @@ fn other_models_cost_no_pool_its_reserved_one() {
         assert_eq!(world.victims, owners);
     }
 }
+
+/// Returns a fair-share pool on one node, in which `gang` has just arrived behind another user's sweep.
+pub fn gang_behind_short_jobs(lags: Lags) -> World {
+    let mut world = World::new(&["1xH100"], DELAY_MS, lags);
+    world.pool("lab", "order=fairShare");
+    for number in 0..100 {
+        let runs_ms = 2_000 + number % 7 * 500;
+        world.submit(&format!("sweep{number}"), &format!("pool=lab user=sweeper w=1x1 runs={runs_ms}"));
+    }
+    world.run(1_000);
+    world.submit("gang", "pool=lab user=other w=1x8");
+    world
+}

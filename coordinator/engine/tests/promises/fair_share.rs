@@ -1,6 +1,6 @@
 //! Fairness between the users of one pool.
 
-use super::cases::DELAY_MS;
+use super::cases::{DELAY_MS, gang_behind_short_jobs};
 use super::world::{LAGS, World};
 
 /// Returns a full node, and a sweep that could keep it full for long.
@@ -33,16 +33,7 @@ fn users_take_turns_if_one_job_fills_the_pool() {
 
 #[test]
 fn sweep_does_not_starve_the_gang_of_another_user() {
-    let mut world = World::new(&["1xH100"], DELAY_MS, LAGS[1]);
-    world.pool("lab", "order=fairShare");
-    for number in 0..100 {
-        world.submit(
-            &format!("sweep{number}"),
-            &format!("pool=lab user=sweeper w=1x1 runs={}", 2_000 + number % 7 * 500),
-        );
-    }
-    world.run(1_000);
-    world.submit("gang", "pool=lab user=other w=1x8");
+    let mut world = gang_behind_short_jobs(LAGS[1]);
     world.run(8_000);
     world.assert_running("gang", 1);
 }

@@ -1,7 +1,7 @@
 //! Proposals that are outdated when they arrive, and bindings that can't wait for a review.
 
 use super::agent::Lags;
-use super::cases::{DELAY_MS, OWED_MS, reserved_for_a};
+use super::cases::{DELAY_MS, OWED_MS, gang_behind_short_jobs, reserved_for_a};
 use super::world::{TWO_LANES, World};
 
 const SLOW_REVIEWS: Lags = Lags { review_ms: Some(1_000), ..TWO_LANES };
@@ -92,16 +92,7 @@ fn last_freed_gpus_of_a_gang_get_no_backfill() {
 
 #[test]
 fn gang_starts_although_jobs_change_faster_than_reviews() {
-    let mut world = World::new(&["1xH100"], DELAY_MS, Lags { frame_ms: 400, ..SLOW_REVIEWS });
-    world.pool("lab", "order=fairShare");
-    for number in 0..100 {
-        world.submit(
-            &format!("sweep{number}"),
-            &format!("pool=lab user=sweeper w=1x1 runs={}", 2_000 + number % 7 * 500),
-        );
-    }
-    world.run(1_000);
-    world.submit("gang", "pool=lab user=other w=1x8");
+    let mut world = gang_behind_short_jobs(Lags { frame_ms: 400, ..SLOW_REVIEWS });
     world.run(12_000);
     world.assert_running("gang", 1);
 }

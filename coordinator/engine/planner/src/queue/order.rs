@@ -32,7 +32,7 @@ pub(super) struct Queued<'a> {
 pub(super) enum Next {
     /// The rest of the workload's class may get capacity.
     SameClass,
-    /// It has to wait like the workload.
+    /// The rest of the class has to wait like the workload.
     OtherClass,
 }
 

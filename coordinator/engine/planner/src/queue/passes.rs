@@ -26,11 +26,11 @@ use crate::state::{QueueKey, State, Workload};
 /// The kind of a pass.
 #[derive(Clone, Copy)]
 pub(crate) enum Pass<'p> {
-    /// It visits every class, and makes all searches.
+    /// Visits every class, and makes all searches.
     Full,
-    /// It visits every class, and makes no searches.
+    /// Visits every class, and makes no searches.
     Unsearched,
-    /// It visits only the classes that may fit.
+    /// Visits only the classes that may fit.
     Placing(Option<&'p Proposals>),
 }
 

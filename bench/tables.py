@@ -28,7 +28,7 @@ def full(data: Any) -> Iterator[Row]:
         fleet = f"5,000 full nodes with {queued:,} waiting gangs (mock runtime)"
         for key, figure, target in [
             ("submit_to_bound", f"Submission to placement on {fleet}", 50),
-            ("freed_to_bound", f"A job's end until its GPUs are bound again, on {fleet}", 500),
+            ("freed_to_bound", f"A job's end until its GPUs are bound again, on {fleet}", 300),
         ]:
             p50 = run[f"{key}_p50_ms"]
             p99 = run[f"{key}_p99_ms"]

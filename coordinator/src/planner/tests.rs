@@ -24,7 +24,8 @@ fn plan(planner: &mut Planner, from: u64, took: u64) {
 
 #[test]
 fn planning_is_throttled_and_periodic() {
-    let (mut planner, state) = (planner(), State::default());
+    let mut planner = planner();
+    let state = State::default();
     assert!(planner.is_due(&state, MonotonicMs(0)));
     plan(&mut planner, 0, 20);
     assert!(!planner.is_due(&state, MonotonicMs(999)) && planner.is_due(&state, MonotonicMs(1_000)));
@@ -61,7 +62,8 @@ fn plan_is_due_when_the_last_one_asks() {
 
 #[test]
 fn plans_run_serially_and_stale_results_are_ignored() {
-    let (mut planner, state) = (planner(), State::default());
+    let mut planner = planner();
+    let state = State::default();
     let outdated = planner.request(&state, &Capacity::default(), now(0));
     planner.state_changed();
     assert!(!planner.is_due(&state, MonotonicMs(5_000)));

@@ -111,7 +111,10 @@ fn one_cluster<'a>(test_env: &'a TestEnvironment, agent_arguments: &[&str]) -> a
 pub const BEGIN_IN_PODS: &str = r#"
 small=(--image "$IMAGE" --cpu 100m --memory 128Mi)
 submit --name silent "${small[@]}" -- sh -c 'trap "echo saved; exit" TERM; echo before; sleep 35; echo after; sleep 900 & wait'
-submit --name rotated "${small[@]}" -- sh -c 'echo first; yes $(printf %0999d 7) | head -n 12000; sleep 25; echo last; sleep 900 & wait'
+submit --name rotated "${small[@]}" -- sh -c 'echo first; until [ -e /dev/shm/go ]; do sleep 0.2; done; yes $(printf %0999d 7) | head -n 12000; sleep 25; echo last; sleep 900 & wait'
+# Nobody can read what the kubelet rotates before it has reported the container's start.
+eventually grep -rqs 'first$' "$AGENT_DIR"
+$CLUSTER exec "$($CLUSTER get pods -o name | grep rotated)" -- touch /dev/shm/go
 tidewater logs silent --follow >silent.log 2>&1
 same "$(xargs <silent.log)" 'before after saved'
 "#;

@@ -72,6 +72,7 @@ pub fn get_code_and_commands(test_env: &TestEnvironment) -> anyhow::Result<TestR
         .with_kubectl(&stage.user.command(&[]))
         .with("IMAGE", Image::Batch.reference())
         .with("LOGS", stage.federation.data_dir(1).join("logs").display())
+        .with("AGENT_DIR", stage.federation.agent_dir(0).display())
         .with("PORT", 8000);
     // These jobs mostly sleep, so they share the cluster.
     let follower = laptop.start(logs::BEGIN_IN_PODS)?;

@@ -90,7 +90,7 @@ impl<'a> Search<'_, 'a> {
         earmarked.add_all(&request.needs);
         let mut with_next = earmarked.clone();
         with_next.add_all(&request.needs);
-        let is_owed = !is_within || self.cycle.ledger.is_entitled_to(&request.class.pool, &with_next, &NOTHING);
+        let is_owed = self.cycle.ledger.is_entitled_to(&request.class.pool, &with_next, &NOTHING);
         if is_owed { Next::SameClass } else { Next::OtherClass }
     }
 

@@ -10,7 +10,7 @@
 //! pass.
 //! Baselines know no pools, so their `least_of_entitlement` is what a pool gets without any
 //! guarantee. Results of pools with large gangs vary by a few hundredths between builds. A run of
-//! the planner takes one to four minutes, the baselines take seconds.
+//! the planner takes several minutes, and several times as long with the order `LeastServed`.
 
 use std::path::Path;
 use std::time::Instant;
@@ -64,10 +64,9 @@ fn as_it_is() -> Vec<(Name, Terms)> {
     ours.into_iter().chain(others).collect()
 }
 
-/// Returns the runs of a held-out trace.
+/// Returns the runs of a held-out trace. They have the default settings, because the rules were tuned with those.
 fn held_out() -> [(Name, Terms); 2] {
-    let ours = Terms { order: QueueOrder::LeastServed, ..Terms::default() };
-    [(Name::Tidewater, ours), (Name::BestFit, Terms::default())]
+    [(Name::Tidewater, Terms::default()), (Name::BestFit, Terms::default())]
 }
 
 /// Executes all runs, in parallel on all cores. Returns the outcome and the duration in seconds of
@@ -82,6 +81,9 @@ fn all(runs: &[Run<'_>]) -> Result<Vec<(WaitsResult, f64)>> {
         let started = Instant::now();
         let outcome = run.trace.run(run.policy, run.terms, 0, |ended| bar.set_position(ended))?;
         bar.finish_and_clear();
+        // All runs together take very long, so one that is interrupted must not take the others' results with it.
+        let result = figures(run.policy, run.terms, &Summary::of(run.trace, &outcome));
+        bars.suspend(|| eprintln!("{}: {result}", run.label()));
         Ok((outcome, started.elapsed().as_secs_f64()))
     })
 }

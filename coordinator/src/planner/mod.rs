@@ -41,7 +41,7 @@ const MIN_REST_MS: u64 = 10;
 const EXPLAINED_PER_MS: u64 = 20;
 /// The maximum number of bindings of one plan. They are one Raft batch, which the core's thread applies at
 /// once.
-pub const MAX_BINDINGS: usize = 2048;
+pub const MAX_BINDINGS: usize = engine::plan::MAX_BINDINGS;
 
 /// The minimum time between two writes of the planner's memory to the log, in ms. It is only
 /// written if it changed.

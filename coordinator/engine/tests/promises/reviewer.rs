@@ -2,10 +2,8 @@
 
 use engine::State;
 use engine::capacity::Capacity;
-use engine::plan::{PlanCache, PlannerMemory, Proposals, review};
+use engine::plan::{MAX_BINDINGS, PlanCache, PlannerMemory, Proposals, review};
 use protocol::ids::{LogIndex, UnixMs};
-
-use super::world::MAX_BINDINGS;
 
 struct Inputs {
     applied: LogIndex,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use engine::ahead::{Forecast, forecast};
 use engine::capacity::{Capacity, NodeCapacity};
 use engine::commands::{Binding, Command, Expect};
-use engine::plan::{PlanCache, PlanLimits, PlannerMemory, explain, place, plan_again, plan_on};
+use engine::plan::{MAX_BINDINGS, PlanCache, PlanLimits, PlannerMemory, explain, place, plan_again, plan_on};
 use engine::reasons::{Decision, Explanation, Waiting};
 use engine::state::Workload;
 use engine::{Level, State};
@@ -19,9 +19,8 @@ use super::reviewer::Reviewer;
 use crate::support::{cluster, info, key, node, price, resources, script, uid};
 
 const TICK_MS: u64 = 100;
-/// The coordinator's time between plans while nothing changes, and its limit on the bindings of one plan.
+/// The coordinator's time between plans while nothing changes.
 const IDLE_MS: u64 = 1_000;
-pub const MAX_BINDINGS: usize = 2_048;
 /// The time after a change in which [`World::run_long`] skips nothing.
 const SETTLING_MS: u64 = 8_000;
 /// The number of events that a failure shows.

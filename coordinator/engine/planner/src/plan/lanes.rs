@@ -8,16 +8,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use imbl::OrdMap;
 use protocol::ids::{Uid, UnixMs};
 
-use super::{Plan, PlanCache, PlanLimits, PlannerMemory, Proposals, make_plan, plan_with};
+use super::{Plan, PlanCache, PlanLimits, PlannerMemory, Proposals, make_pass, make_plan};
 use crate::capacity::Capacity;
 use crate::commands::{Scale, ScaleStep};
 use crate::lifecycle::Phase;
-use crate::queue::passes::Pass;
+use crate::queue::passes::{Pass, PassInput};
 use crate::state::State;
 use crate::state::reasons::Waiting;
 
 /// Up to this [`size`] a full pass takes a few milliseconds, so its decisions are current enough to be committed.
 pub const SMALL_FLEET: usize = 2_000;
+
+/// The limit on the bindings of one plan or review with which a leader works.
+pub const MAX_BINDINGS: usize = 2_048;
 
 /// The steps of a plan or a review.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -68,9 +71,9 @@ pub fn place(
 ) -> Plan {
     let proposals = proposals.filter(|proposals| proposals.term == state.term);
     let merged = proposals.map(|proposals| proposals.merged_into(state, memory));
-    let before = (merged.as_ref().unwrap_or(memory), cache);
+    let memory = merged.as_ref().unwrap_or(memory);
     let limits = PlanLimits { bindings: limit, explained: 0 };
-    let mut plan = plan_with(Pass::Placing(proposals), state, capacity, before, at, limits);
+    let mut plan = make_plan(PassInput { pass: Pass::Placing(proposals), state, capacity, memory, at, limits }, cache);
     plan.scalings = proposals.map_or(vec![], |proposals| current_scalings(proposals, state, &plan));
     plan
 }
@@ -104,7 +107,7 @@ pub fn review(
     limit: usize,
 ) -> Proposals {
     let limits = PlanLimits { bindings: limit, explained: 0 };
-    let mut outcome = make_plan(state, capacity, (memory, cache), (Pass::Full, limits), at);
+    let mut outcome = make_pass(PassInput { pass: Pass::Full, state, capacity, memory, at, limits }, cache);
     let now = state.now.max(at);
     // These end without a command, and a plan is made every second anyway. A review is not.
     let backoffs = state.indices.backoffs.iter().rev().map(|(until, _)| *until).take_while(|until| *until > now);
@@ -127,5 +130,5 @@ pub fn reasons(
     limit: usize,
 ) -> BTreeMap<Uid, Waiting> {
     let pass = if size(state, capacity) <= SMALL_FLEET { Pass::Full } else { Pass::Unsearched };
-    plan_with(pass, state, capacity, (memory, cache), at, PlanLimits::of(limit)).waiting
+    make_pass(PassInput { pass, state, capacity, memory, at, limits: PlanLimits::of(limit) }, cache).plan.waiting
 }

@@ -25,7 +25,7 @@ use protocol::ids::{Uid, UnixMs, WorkloadKey};
 use crate::autoscaling;
 use crate::capacity::Capacity;
 use crate::commands::{Binding, DrainEnd, GrantCredit, Growth, IdleEnd, Preemption, Scale, Tick};
-use crate::queue::passes::{self, Pass, PassOutcome};
+use crate::queue::passes::{self, Pass, PassInput, PassOutcome};
 use crate::state::State;
 use crate::state::reasons::{WaitCause, Waiting};
 
@@ -36,7 +36,7 @@ pub use crate::queue::proposals::Proposals;
 pub use crate::state::planner_memory::{PlannerMemory, RECLAIM_AFTER_MS};
 pub use explain::{explain, explain_workload};
 pub use gangs::{GangAnswer, GangQuestion, gangs, gangs_within, unknown_level};
-pub use lanes::{SMALL_FLEET, Verdicts, Work, place, reasons, review, size};
+pub use lanes::{MAX_BINDINGS, SMALL_FLEET, Verdicts, Work, place, reasons, review, size};
 pub use overview::{Allocation, Overview, overview};
 pub use pools::{PoolSummary, pools};
 pub use schedules::describe_schedule;
@@ -139,44 +139,41 @@ pub fn plan_again(
     at: UnixMs,
     limits: PlanLimits,
 ) -> Plan {
-    plan_with(Pass::Full, state, capacity, (memory, cache), at, limits)
+    make_plan(PassInput { pass: Pass::Full, state, capacity, memory, at, limits }, cache)
 }
 
-fn plan_with(
-    pass: Pass<'_>,
-    state: &State,
-    capacity: &Capacity,
-    (memory, cache): (&PlannerMemory, &mut PlanCache),
-    at: UnixMs,
-    limits: PlanLimits,
-) -> Plan {
+fn make_plan(input: PassInput<'_>, cache: &mut PlanCache) -> Plan {
     let make = |state: &State, capacity: &Capacity, cache: &mut PlanCache| {
-        make_plan(state, capacity, (memory, cache), (pass, limits), at).plan
+        let input = PassInput { state, capacity, ..input };
+        with_upkeep(make_pass(input, cache).plan, input)
     };
     #[cfg(feature = "planted")]
     if let Some(bug) = protocol::planted::selected() {
-        return crate::planted::plan(bug, state, capacity, (memory, cache), at, make);
+        return crate::planted::plan(bug, input.state, input.capacity, (input.memory, cache), input.at, make);
     }
-    make(state, capacity, cache)
+    make(input.state, input.capacity, cache)
 }
 
-fn make_plan(
-    state: &State,
-    capacity: &Capacity,
-    (memory, cache): (&PlannerMemory, &mut PlanCache),
-    (pass, limits): (Pass<'_>, PlanLimits),
-    at: UnixMs,
-) -> PassOutcome {
+/// Makes the decisions about waiting workloads.
+fn make_pass(input: PassInput<'_>, cache: &mut PlanCache) -> PassOutcome {
+    let PassInput { state, capacity, at, .. } = input;
     let mut closed_nodes = std::mem::take(&mut cache.closed_nodes);
     let usable = closed_nodes.usable(state, capacity, at);
-    let mut outcome = passes::run(state, &usable, (memory, cache), (pass, limits), at);
+    let mut outcome = passes::run(PassInput { capacity: &usable, ..input }, cache);
     cache.closed_nodes = closed_nodes;
     let now = state.now.max(at);
     let plan = &mut outcome.plan;
-    if outcome.is_complete && matches!(pass, Pass::Full) {
+    if outcome.is_complete && matches!(input.pass, Pass::Full) {
         plan.scalings = autoscaling::plan(state, &usable, &plan.bindings, &mut plan.memory, now);
     }
     count_on_growth(state, &usable, &mut plan.waiting, now);
+    outcome
+}
+
+/// Adds the decisions that only follow from the time, or from what running attempts do.
+fn with_upkeep(mut plan: Plan, input: PassInput<'_>) -> Plan {
+    let PassInput { state, capacity, memory, at, .. } = input;
+    let now = state.now.max(at);
     (plan.idle, plan.memory.idle_since) = idle::idle_attempts(state, capacity, &memory.idle_since, now);
     plan.credit_grants = expired_grants(state, now);
     plan.drains = drains::drained_attempts(state);
@@ -186,7 +183,7 @@ fn make_plan(
     plan.expirations = state.overdue(now).take(EXPIRATIONS).map(|(key, uid)| (key.clone(), uid)).collect();
     plan.timeouts =
         state.out_of_time(now).take(TIMEOUTS).map(|workload| (workload.key.clone(), workload.uid)).collect();
-    outcome
+    plan
 }
 
 fn expired_grants(state: &State, now: UnixMs) -> Vec<GrantCredit> {

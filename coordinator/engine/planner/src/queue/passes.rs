@@ -34,6 +34,16 @@ pub(crate) enum Pass<'p> {
     Placing(Option<&'p Proposals>),
 }
 
+#[derive(Clone, Copy)]
+pub(crate) struct PassInput<'a> {
+    pub(crate) pass: Pass<'a>,
+    pub(crate) state: &'a State,
+    pub(crate) capacity: &'a Capacity,
+    pub(crate) memory: &'a PlannerMemory,
+    pub(crate) at: UnixMs,
+    pub(crate) limits: PlanLimits,
+}
+
 pub(crate) struct PassOutcome {
     pub(crate) plan: Plan,
     /// False if it has left the rest of the queues to the next plan.
@@ -42,14 +52,9 @@ pub(crate) struct PassOutcome {
     pub(crate) claims: Vec<ProposedClaim>,
 }
 
-/// Makes a pass. `capacity` must be without closed nodes.
-pub(crate) fn run(
-    state: &State,
-    capacity: &Capacity,
-    (memory, cache): (&PlannerMemory, &mut PlanCache),
-    (pass, limits): (Pass<'_>, PlanLimits),
-    at: UnixMs,
-) -> PassOutcome {
+/// Makes a pass. The input's capacity must be without closed nodes.
+pub(crate) fn run(input: PassInput<'_>, cache: &mut PlanCache) -> PassOutcome {
+    let PassInput { pass, state, capacity, memory, at, limits } = input;
     let mut occupants = std::mem::take(&mut cache.occupants);
     let changed_attempts = occupants.update(state);
     if matches!(pass, Pass::Placing(_)) {

@@ -123,3 +123,27 @@ impl LastReview {
         state.applied != self.applied || self.has_old_claims || now >= self.due_at
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use engine::plan::{MAX_BINDINGS, PlannerMemory, review};
+    use protocol::ids::UnixMs;
+
+    use super::*;
+
+    #[test]
+    fn lane_rests_as_long_as_its_review_within_bounds() {
+        let state = State::default();
+        let capacity = Capacity::default();
+        for (took, rest) in [(1, MIN_REST_MS), (200, 200), (60_000, MAX_REST_MS)] {
+            let mut reviewer = Reviewer::default();
+            let mut cache = reviewer.begin(1, &state, &capacity, MonotonicMs(0)).unwrap();
+            let proposals = review(&state, &capacity, (&PlannerMemory::default(), &mut cache), UnixMs(0), MAX_BINDINGS);
+            assert_eq!(reviewer.finish(1, Box::new(proposals), cache, None, MonotonicMs(took)), Some(took));
+            reviewer.take_proposals().unwrap();
+            reviewer.capacity_changed();
+            assert!(!reviewer.may_be_due(&state, MonotonicMs(took + rest - 1), false));
+            assert!(reviewer.may_be_due(&state, MonotonicMs(took + rest), false));
+        }
+    }
+}

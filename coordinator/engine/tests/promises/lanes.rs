@@ -3,6 +3,7 @@
 use super::agent::Lags;
 use super::cases::{DELAY_MS, OWED_MS, gang_behind_short_jobs, reserved_for_a};
 use super::world::{TWO_LANES, World};
+use crate::support::uid;
 
 const SLOW_REVIEWS: Lags = Lags { review_ms: Some(1_000), ..TWO_LANES };
 
@@ -17,6 +18,13 @@ fn during_the_review(owner: &str) -> World {
         world.run(100);
     }
     world
+}
+
+fn run_until_rejection(world: &mut World) {
+    while world.rejected == 0 {
+        assert!(world.now_ms < 20 * OWED_MS, "{}", world.story());
+        world.run(100);
+    }
 }
 
 #[test]
@@ -50,6 +58,25 @@ fn newcomer_on_a_proposed_node_causes_no_useless_preemption() {
     world.start_on(1, "newcomer", "pool=a w=1x4xH100 firm");
     world.run(OWED_MS);
     assert_eq!((world.victims, world.rejected), (0, 1), "{}", world.story());
+}
+
+#[test]
+fn rejected_gang_keeps_its_nodes_for_ten_seconds() {
+    let mut world = during_the_review("pool=a w=3x4");
+    world.start_on(1, "newcomer", "pool=a w=1x4xH100 firm");
+    run_until_rejection(&mut world);
+    assert_eq!(world.memory.local.earmarks[&uid("owner")].nodes.len(), 2);
+    world.run(11_000);
+    assert!(world.memory.local.earmarks.is_empty(), "{}", world.story());
+}
+
+#[test]
+fn gang_keeps_its_reservation_while_its_proposal_is_rejected() {
+    let mut world = during_the_review("pool=a w=3x4");
+    let reserved = world.memory.reservations[&uid("owner")].nodes.clone();
+    world.start_on(1, "newcomer", "pool=a w=1x4xH100 firm");
+    run_until_rejection(&mut world);
+    assert_eq!(world.memory.reservations[&uid("owner")].nodes, reserved);
 }
 
 #[test]

@@ -67,7 +67,9 @@ pub(crate) fn fleet_usage(
     let has_pools = !context.state.pools.is_unconfigured();
     // Below that level, replicas check preemptions against all demand.
     let judges = has_pools && context.state.level >= Level(7) && !protocol::planted::is("count-unplaceable");
-    let updated_classes = Arc::make_mut(&mut queued).update(context.state, targets, rooms, judges);
+    // The index must not have the classes that can never start, or plans would pass over them again and again.
+    let needs_verdicts = judges || queued.index.is_some();
+    let updated_classes = Arc::make_mut(&mut queued).update(context.state, targets, rooms, needs_verdicts);
     let mut usage = FleetUsage { usable, fleet, held, demands, queued, updated_classes };
     if has_pools {
         correct_for_lag(&mut usage.fleet, context, targets, &usage.usable);

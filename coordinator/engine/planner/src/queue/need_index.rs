@@ -1,6 +1,7 @@
 //! The queued classes by what they need. A bucket has the classes that differ only in their priority, and in the cpu and
 //! memory of their main group. If its least request does not fit, none of its classes does. So the number of buckets
-//! bounds the cost of finding the workloads that fit, however many are waiting.
+//! bounds the cost of finding the workloads that fit, however many are waiting. Each bucket is also divided into parts
+//! with similar requests, so that a small request is found without a visit to all larger ones before it.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,7 +13,7 @@ use protocol::resources::Resources;
 use protocol::sku::Sku;
 use protocol::workload::Preemptible;
 
-use crate::state::{EquivalenceClass, Family, QueueKey};
+use crate::state::{EquivalenceClass, Family, QueueKey, within_an_eighth};
 
 /// Numbers, each with how often it occurs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -45,9 +46,22 @@ pub(super) struct Bucket {
     heads: BTreeSet<QueueKey>,
     cpu_milli: Multiset,
     memory_mib: Multiset,
+    /// Its classes by their rounded cpu and memory. A part has no parts.
+    parts: BTreeMap<(u64, u64), Bucket>,
 }
 
 impl Bucket {
+    fn count(&mut self, head: QueueKey, each: Resources, adds: bool) {
+        _ = if adds { self.heads.insert(head) } else { self.heads.remove(&head) };
+        self.cpu_milli.count(each.cpu_milli, adds);
+        self.memory_mib.count(each.memory_mib, adds);
+    }
+
+    /// Returns its parts, or the bucket itself if it is one.
+    pub(super) fn parts(&self) -> impl Iterator<Item = &Self> {
+        self.parts.values().chain(self.parts.is_empty().then_some(self))
+    }
+
     pub(super) fn first(&self) -> Option<QueueKey> {
         self.heads.first().copied()
     }
@@ -96,9 +110,9 @@ impl NeedIndex {
         let key = (members, class.with_main_request(Resources { gpu_milli: each.gpu_milli, ..Resources::ZERO }));
         change(&mut self.families, Arc::clone(&class.family), |buckets| {
             change(buckets, key, |bucket| {
-                count_head(&mut bucket.heads);
-                bucket.cpu_milli.count(each.cpu_milli, adds);
-                bucket.memory_mib.count(each.memory_mib, adds);
+                bucket.count(head, each, adds);
+                let part = (within_an_eighth(each.cpu_milli), within_an_eighth(each.memory_mib));
+                change(&mut bucket.parts, part, |part| part.count(head, each, adds));
             });
         });
         change(&mut self.by_size, class.pool.clone(), |sizes| change(sizes, Size::of(class), count_head));

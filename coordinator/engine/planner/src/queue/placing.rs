@@ -120,13 +120,20 @@ impl<'p, 'a> Placing<'p, 'a> {
             }
             let may_fit = self.cycle.may_fit_now(queued, false);
             let next = if may_fit { self.visit(queued, round) } else { Next::OtherClass };
-            if let Some(bucket) = bucket
-                && let Some(following) =
-                    bucket.after(queued.position).and_then(|head| self.cycle.queued_at(queued.pool, head))
-                && (next == Next::SameClass || !may_fit || self.least_may_fit(queued, least, round))
-            {
-                buckets.insert(following.position, bucket);
-                queues.add_class(following);
+            let mut follow = |cycle: &Cycle<'a>, bucket: &'p Bucket| {
+                let following = bucket.after(queued.position).and_then(|head| cycle.queued_at(queued.pool, head));
+                if let Some(following) = following {
+                    buckets.insert(following.position, bucket);
+                    queues.add_class(following);
+                }
+            };
+            match bucket.filter(|bucket| bucket.after(queued.position).is_some()) {
+                Some(bucket) if next == Next::SameClass => follow(self.cycle, bucket),
+                // Only some of its requests may fit, so each part is judged by its own least request.
+                Some(bucket) if !may_fit || self.least_may_fit(queued, least, round) => {
+                    bucket.parts().for_each(|part| follow(self.cycle, part));
+                }
+                _ => {}
             }
             if next == Next::SameClass {
                 queues.continue_class(queued, &self.cycle.ledger, &self.cycle.users);

@@ -89,7 +89,7 @@ pub use prefetch::prefetching;
 pub(crate) use prefetch::{PREFETCH_GROUP, prefetch};
 pub use protocol::api::reasons::{self, Avoided, UnmetDependency};
 pub use protocol::api::{InDoubtWorkload, RestoreStatus, UnknownAttempt};
-pub use queue_entry::{EquivalenceClass, Family, PoolClasses, QueueEntry, main_group};
+pub use queue_entry::{EquivalenceClass, Family, PoolClasses, QueueEntry, main_group, within_an_eighth};
 pub use refusals::{MAX_REFUSED_NODES, Refusals};
 pub use restored::{Restored, SKIPPED_ENTRIES, Stray};
 pub use runs::{Run, Runs, SkipReason};

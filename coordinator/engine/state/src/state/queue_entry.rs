@@ -8,7 +8,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use protocol::data::DataKey;
 use protocol::ids::{ClusterName, Namespace, PoolName, Region, Uid, UnixMs, WorkloadKey, WorkloadName};
-use protocol::resources::{Money, Resources, Span};
+use protocol::resources::{Money, Resources};
 use protocol::workload::{Features, Framework, GroupNeed, Preemptible};
 
 use super::{QueueKey, Tenant, Workload};
@@ -50,8 +50,9 @@ pub struct EquivalenceClass {
     pub tenant: Tenant,
     /// Whether it may be preempted.
     pub preemptible: Preemptible,
-    /// The basis of its expected duration, unless it is preemptible and may be backfilled regardless.
-    duration: Option<(Namespace, Option<Span>, Option<Span>)>,
+    /// The basis of its expected duration, unless it is preemptible and may be backfilled regardless. Its times are rounded
+    /// like `progress`.
+    duration: Option<(Namespace, Option<u64>, Option<u64>)>,
     /// The time after which it has saved or ended, if it declares one. That decides where it may be backfilled. It is
     /// rounded, because exact times would give each workload a class of its own.
     pub progress: Option<u64>,
@@ -110,7 +111,7 @@ pub fn main_group(gang: &[GroupNeed]) -> Option<usize> {
 }
 
 /// Rounds a number down to its four highest bits.
-fn within_an_eighth(number: u64) -> u64 {
+pub fn within_an_eighth(number: u64) -> u64 {
     let dropped = number.max(1).ilog2().saturating_sub(3);
     number >> dropped << dropped
 }
@@ -120,7 +121,9 @@ impl EquivalenceClass {
         let spec = &workload.spec;
         let gang = workload.gang();
         let main = main_group(&gang).map(|index| &gang[index]);
-        let duration = || (workload.key.namespace.clone(), workload.declared_ms().map(Span), workload.longest_run());
+        let declared = workload.declared_ms().map(within_an_eighth);
+        let longest = workload.longest_run().map(|span| within_an_eighth(span.0));
+        let saves = spec.checkpoint_interval.map(|span| within_an_eighth(span.0));
         Self {
             total: total_of(&gang),
             main: main.map(|group| (group.each, group.count)).unwrap_or_default(),
@@ -128,12 +131,9 @@ impl EquivalenceClass {
             priority: spec.priority,
             tenant: Tenant::of(workload),
             preemptible: spec.preemptible,
-            duration: (spec.preemptible == Preemptible::No).then(duration),
-            progress: [spec.checkpoint_interval, workload.declared_ms().map(Span), workload.longest_run()]
-                .into_iter()
-                .flatten()
-                .min()
-                .map(|span| within_an_eighth(span.0)),
+            duration: (spec.preemptible == Preemptible::No)
+                .then(|| (workload.key.namespace.clone(), declared, longest)),
+            progress: [saves, declared, longest].into_iter().flatten().min(),
             has_lost_work: workload.lost_ms() >= super::PROGRESS_MS,
             family: Arc::new(Family::of(workload, main)),
             identity: PodIdentity::of(workload, &gang),

@@ -20,13 +20,15 @@ use crate::result::{quantile, round};
 const READ_TIMEOUT: Duration = Duration::from_secs(20);
 const CONCURRENT_READS: usize = 16;
 
-pub async fn of(federation: &Federation, load: Load, phases: &Phases) -> Value {
+pub async fn of(federation: &Federation, load: Load, phases: &Phases, idle: &Phase) -> Value {
     let now = Instant::now();
     let runtime = load.runtime.into_inner();
     let probes = load.probes.into_inner();
     let history = &runtime.history;
     let mut figures = of_phase(&runtime, &probes, &phases.steady, now);
     figures["during_reclaim"] = of_phase(&runtime, &probes, &phases.reclaim, now);
+    figures["idle_leader_cpu_percent_of_core"] = json!(percent_of_core(idle.leader_cpu, idle));
+    figures["starts_while_idle"] = json!(history.runs.iter().filter(|run| idle.time.contains(&run.started)).count());
 
     let starts = || phases.owed.clone().map(|job| history.first_start(job));
     let excess = |start: Option<Instant>| {
@@ -76,9 +78,13 @@ fn of_phase(runtime: &Runtime, probes: &[(usize, Instant)], phase: &Phase, now: 
         "allocated_percent": round(phase.allocated.iter().sum::<f64>() / phase.allocated.len() as f64),
         "queued_min": phase.queued.iter().min(),
         "queued_max": phase.queued.iter().max(),
-        "leader_cpu_percent_of_core": round(100.0 * phase.leader_cpu.div_duration_f64(length)),
-        "bench_cpu_percent_of_core": round(100.0 * phase.bench_cpu.div_duration_f64(length)),
+        "leader_cpu_percent_of_core": percent_of_core(phase.leader_cpu, phase),
+        "bench_cpu_percent_of_core": percent_of_core(phase.bench_cpu, phase),
     })
+}
+
+fn percent_of_core(cpu: Duration, phase: &Phase) -> f64 {
+    round(100.0 * cpu.div_duration_f64(phase.time.end - phase.time.start))
 }
 
 fn quantile_of(values: impl Iterator<Item = f64>, of: f64) -> Option<f64> {

@@ -13,7 +13,7 @@ pub struct Run {
     pub job: usize,
     /// The node of each of its GPUs.
     gpus: Vec<NodeName>,
-    started: Instant,
+    pub started: Instant,
     /// When it was told to stop.
     pub preempted: Option<Instant>,
     pub ended: Option<Instant>,

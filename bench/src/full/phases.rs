@@ -62,11 +62,12 @@ pub async fn measure(program: &Path, folder: &Path, scale: &Scale, replicas: usi
     let runtime = RefCell::new(Runtime::new(agents));
     let load = Load { leader: federation.replicas[leader].http, runtime, probes: RefCell::default() };
     let scenario = Scenario { scale, federation, leader, load };
-    let phases = tokio::select! {
+    let run = async { anyhow::Ok((scenario.run().await?, scenario.rest().await?)) };
+    let (phases, idle) = tokio::select! {
         Err(error) = scenario.load.serve_agents(events) => return Err(error),
-        phases = Box::pin(scenario.run()) => phases?,
+        results = Box::pin(run) => results?,
     };
-    Ok(figures::of(&scenario.federation, scenario.load, &phases).await)
+    Ok(figures::of(&scenario.federation, scenario.load, &phases, &idle).await)
 }
 
 impl Scenario<'_> {
@@ -78,6 +79,13 @@ impl Scenario<'_> {
             Err(error) = self.load.probe() => Err(error),
             phases = self.under_load() => phases,
         }
+    }
+
+    /// Observes the fleet without any load, once the reclaims that the load has caused are over.
+    async fn rest(&self) -> Result<Phase> {
+        sleep(self.scale.steady).await;
+        let (idle, ()) = self.observe(sleep(self.scale.steady)).await?;
+        Ok(idle)
     }
 
     async fn fill(&self) -> Result<()> {

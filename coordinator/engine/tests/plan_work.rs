@@ -183,3 +183,17 @@ fn jobs_that_can_never_start_cost_no_steps() {
     let impossible = |number, job| Job { cpu_milli: 100_000 + number, ..job };
     assert_eq!(work_behind(5_000, impossible), work_behind(1_100, impossible));
 }
+
+#[test]
+fn small_non_preemptible_job_causes_no_walk_of_its_queue() {
+    let work = |waiting: u64| {
+        let mut leader = Leader::of_idle_fleet(&[("firm", "gpu=12")]);
+        let large = Job { gpus: 8, preemptible: Preemptible::No, ..Job::of("firm") };
+        (0..waiting).for_each(|more| leader.submit(&format!("large{more}"), Job { memory_mib: 4_096 + more, ..large }));
+        leader.submit("small", Job { gpus: 1, ..large });
+        assert_eq!(leader.plan(None).bindings.len(), 1);
+        leader.review();
+        leader.plan(None).work
+    };
+    assert_eq!(work(500), work(50));
+}

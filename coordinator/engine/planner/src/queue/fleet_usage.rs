@@ -8,6 +8,7 @@
 //! of all other pools.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 use protocol::ids::{ClusterName, PoolName};
@@ -22,6 +23,7 @@ use crate::placement::clusters::{TargetCluster, TargetClusters};
 use crate::quota::admission::over_reservation;
 use crate::quota::division::divided_resources;
 use crate::quota::ledger::{PoolAmounts, backing_off, demands, held_in};
+use crate::quota::reclaim::is_gpu;
 use crate::state::usage::needs;
 use crate::state::{EquivalenceClass, QueueKey, State};
 
@@ -126,7 +128,11 @@ impl FleetUsage {
             let demand = self.demands.entry(pool.clone()).or_default();
             demand.take_all(&queued.firm);
             let mut admitted = usage.non_preemptible.clone();
-            for class in queued.firm_heads.iter().filter_map(|head| classes.heads.get(head)) {
+            // The next class of each size, with the other classes of that size.
+            let sizes = queued.firm_heads_by_gpus.values();
+            let mut next: BTreeMap<_, _> = sizes.filter_map(|heads| Some((heads.first()?, heads))).collect();
+            while let Some((head, of_same_size)) = next.pop_first() {
+                let Some(class) = classes.heads.get(head) else { continue };
                 let is_used_up = |(resource, quota): (&Resource, &Quota)| {
                     let least = queued.least_firm_need(resource);
                     quota.reservation > 0
@@ -143,6 +149,10 @@ impl FleetUsage {
                     admitted.add_all(&gang);
                     demand.add_all(&gang);
                     ready -= 1;
+                }
+                if !over_reservation(spec, pool, &admitted, &gang).is_some_and(|short| is_gpu(&short.resource)) {
+                    let following = of_same_size.range((Excluded(head), Unbounded)).next();
+                    next.extend(following.map(|head| (head, of_same_size)));
                 }
             }
         }

@@ -108,14 +108,14 @@ impl NeedIndex {
             |heads: &mut BTreeSet<QueueKey>| _ = if adds { heads.insert(head) } else { heads.remove(&head) };
         let (each, members) = class.main;
         let key = (members, class.with_main_request(Resources { gpu_milli: each.gpu_milli, ..Resources::ZERO }));
-        change(&mut self.families, Arc::clone(&class.family), |buckets| {
-            change(buckets, key, |bucket| {
+        change_entry(&mut self.families, Arc::clone(&class.family), |buckets| {
+            change_entry(buckets, key, |bucket| {
                 bucket.count(head, each, adds);
                 let part = (within_an_eighth(each.cpu_milli), within_an_eighth(each.memory_mib));
-                change(&mut bucket.parts, part, |part| part.count(head, each, adds));
+                change_entry(&mut bucket.parts, part, |part| part.count(head, each, adds));
             });
         });
-        change(&mut self.by_size, class.pool.clone(), |sizes| change(sizes, Size::of(class), count_head));
+        change_entry(&mut self.by_size, class.pool.clone(), |sizes| change_entry(sizes, Size::of(class), count_head));
     }
 
     /// Returns the buckets of each family.
@@ -141,7 +141,11 @@ impl NeedIndex {
 }
 
 /// Changes a value of a map that has no empty values.
-fn change<K: Ord, V: Default + PartialEq>(map: &mut BTreeMap<K, V>, key: K, edit: impl FnOnce(&mut V)) {
+pub(super) fn change_entry<K: Ord, V: Default + PartialEq>(
+    map: &mut BTreeMap<K, V>,
+    key: K,
+    edit: impl FnOnce(&mut V),
+) {
     let mut entry = match map.entry(key) {
         Entry::Vacant(vacant) => vacant.insert_entry(V::default()),
         Entry::Occupied(occupied) => occupied,

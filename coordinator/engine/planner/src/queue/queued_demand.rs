@@ -11,11 +11,12 @@ use protocol::pool::{Amounts, Resource};
 use protocol::resources::Resources;
 use protocol::workload::{GroupNeed, Preemptible};
 
-use super::need_index::{Multiset, NeedIndex};
+use super::need_index::{Multiset, NeedIndex, change_entry};
 use super::occupants::changes;
 use super::room::{Room, Rooms, View};
 use crate::placement::clusters::TargetClusters;
 use crate::quota::admission::could_ever_admit;
+use crate::quota::reclaim::is_gpu;
 use crate::state::usage::needs;
 use crate::state::{EquivalenceClass, Family, QueueKey, State, Tenant};
 
@@ -58,6 +59,8 @@ pub(super) struct PoolDemand {
     /// The needs of the non-preemptible gangs, and the first workloads of their classes.
     pub(super) firm: Amounts,
     pub(super) firm_heads: BTreeSet<QueueKey>,
+    /// The same workloads by the GPUs that they need, in all and of each model.
+    pub(super) firm_heads_by_gpus: BTreeMap<BTreeMap<Resource, u64>, BTreeSet<QueueKey>>,
     /// The amounts that the gangs of those classes need.
     firm_needs: BTreeMap<Resource, Multiset>,
     /// The GPUs of the groups that accept several models, in thousandths. A key is one member without cpu and memory.
@@ -99,7 +102,11 @@ impl PoolDemand {
         }
         if class.preemptible == Preemptible::No {
             count_needs(&mut self.firm);
-            _ = if adds { self.firm_heads.insert(*head) } else { self.firm_heads.remove(head) };
+            let count_head =
+                |heads: &mut BTreeSet<QueueKey>| _ = if adds { heads.insert(*head) } else { heads.remove(head) };
+            count_head(&mut self.firm_heads);
+            let gpus = needs(&class.gang).0.into_iter().filter(|(resource, _)| is_gpu(resource)).collect();
+            change_entry(&mut self.firm_heads_by_gpus, gpus, count_head);
             for (resource, each) in needs(&class.gang).0 {
                 self.firm_needs.entry(resource).or_default().count(each, adds);
             }

@@ -2,7 +2,7 @@
 
 use super::agent::Lags;
 use super::cases::{DELAY_MS, OWED_MS, gang_behind_short_jobs, reserved_for_a};
-use super::world::{TWO_LANES, World};
+use super::world::{LAGS, TWO_LANES, World};
 use crate::support::uid;
 
 const SLOW_REVIEWS: Lags = Lags { review_ms: Some(1_000), ..TWO_LANES };
@@ -147,4 +147,30 @@ fn new_gang_holds_back_only_jobs_for_its_models() {
     world.run(1_000);
     world.assert_running("rival", 0);
     world.assert_running("elsewhere", 1);
+}
+
+#[test]
+fn job_with_short_learnt_duration_passes_a_long_one() {
+    let cases = [
+        ("w=1x1 lasts=36000000", "w=1x1 stops=36000000"),
+        ("w=1x1 lasts=36000000 mib=2048", "w=1x1 stops=36000000 mib=1024"),
+        ("w=1x16cpu", "w=1x2cpu"),
+    ];
+    for lags in [LAGS[0], TWO_LANES] {
+        for (long, short) in cases {
+            let mut world = World::new(&["1xH100"], DELAY_MS, lags);
+            world.submit_many("earlier", 3, &format!("{short} runs=500"));
+            world.run(2_000);
+            world.submit("first", "w=1x4 lasts=300000");
+            world.run(1_000);
+            world.submit("gang", "w=1x8");
+            world.run(1_000);
+            world.submit("long", long);
+            world.submit("short", short);
+            world.run(1_000);
+            world.assert_running("long", 0);
+            world.assert_running("short", 1);
+            assert_eq!(world.missed, 0, "{}", world.story());
+        }
+    }
 }

@@ -4,24 +4,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use protocol::ids::{Namespace, PoolName, UnixMs};
+use protocol::ids::{PoolName, UnixMs};
 use protocol::resources::Resources;
-use protocol::workload::Framework;
 
 use super::cycle::Cycle;
 use super::estimates::time_to_progress;
 use super::order::Queued;
 use super::room::Room;
-use crate::state::Family;
+use crate::state::{Family, WorkloadKind};
 
-/// The properties that decide how long a gang with GPUs takes to make progress.
+/// The properties that decide how long a gang takes to make progress.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Duration<'a> {
-    gpu_milli: u64,
     declared: Option<u64>,
     has_lost_work: bool,
-    framework: Option<Framework>,
-    namespace: &'a Namespace,
+    learns_from: Option<&'a WorkloadKind>,
 }
 
 /// The room of one family for workloads that make progress at the same time.
@@ -78,15 +75,10 @@ impl<'a> Cycle<'a> {
             // Others of its class may declare a slightly shorter time.
             Some(context.now.plus(class.progress.map_or(ms, |rounded| rounded.min(ms))))
         };
-        if class.total.gpu_milli == 0 {
-            return estimate();
-        }
         let duration = Duration {
-            gpu_milli: class.total.gpu_milli,
             declared: class.progress,
             has_lost_work: class.has_lost_work,
-            framework: class.family.framework,
-            namespace: &self.entry(queued)?.key.namespace,
+            learns_from: class.learns_from.as_ref(),
         };
         *self.open_rooms.progress_at.entry(duration).or_insert_with(estimate)
     }

@@ -99,6 +99,7 @@ impl<'a> Surveys<'a> {
                 terms(other) == terms(class)
                     && other.main.0.fits_in(&class.main.0)
                     && (&other.pool, &other.tenant) == (&class.pool, &class.tenant)
+                    && other.learns_from == class.learns_from
             })
     }
 

@@ -11,7 +11,7 @@ use protocol::ids::{ClusterName, Namespace, PoolName, Region, Uid, UnixMs, Workl
 use protocol::resources::{Money, Resources};
 use protocol::workload::{Features, Framework, GroupNeed, Preemptible};
 
-use super::{QueueKey, Tenant, Workload};
+use super::{QueueKey, Tenant, Workload, WorkloadKind};
 use crate::pods::PodIdentity;
 
 /// The data of a queued workload that a plan reads before the workload itself.
@@ -50,9 +50,11 @@ pub struct EquivalenceClass {
     pub tenant: Tenant,
     /// Whether it may be preempted.
     pub preemptible: Preemptible,
-    /// The basis of its expected duration, unless it is preemptible and may be backfilled regardless. Its times are rounded
-    /// like `progress`.
-    duration: Option<(Namespace, Option<u64>, Option<u64>)>,
+    /// Its declared duration and its longest run, unless it is preemptible and may be backfilled regardless. They are
+    /// rounded like `progress`.
+    duration: Option<[Option<u64>; 2]>,
+    /// The kind from whose runs its duration is learnt, unless it declares one.
+    pub learns_from: Option<WorkloadKind>,
     /// The time after which it has saved or ended, if it declares one. That decides where it may be backfilled. It is
     /// rounded, because exact times would give each workload a class of its own.
     pub progress: Option<u64>,
@@ -131,8 +133,8 @@ impl EquivalenceClass {
             priority: spec.priority,
             tenant: Tenant::of(workload),
             preemptible: spec.preemptible,
-            duration: (spec.preemptible == Preemptible::No)
-                .then(|| (workload.key.namespace.clone(), declared, longest)),
+            duration: (spec.preemptible == Preemptible::No).then_some([declared, longest]),
+            learns_from: WorkloadKind::of(workload).filter(|_| declared.is_none()),
             progress: [saves, declared, longest].into_iter().flatten().min(),
             has_lost_work: workload.lost_ms() >= super::PROGRESS_MS,
             family: Arc::new(Family::of(workload, main)),

@@ -23,7 +23,7 @@
 //! outstanding CLUSTER                prints the commands that the agent has not confirmed
 //!
 //! Workloads:
-//! submit NAME [priority=N] [pool=P] [firm] [lasts=MS] [require=R] [prefer=R] [zones=Z,...]
+//! submit NAME [priority=N] [pool=P] [firm] [lasts=MS] [stops=MS] [require=R] [prefer=R] [zones=Z,...]
 //!        [prefer-zones=Z,...] [retries=N] [after=NAME,...] [ttl=MS] [beside=NAME] [most=MILLI] [idle=MS]
 //!        [saves=MS] [grace=MS] [failover=MS] [secret=NAME] [token=AUDIENCE] [apart] [reads=DATA,DATA!...]
 //!        GROUP=COUNTx(GPUSxSKU|SKU|..., MILLImxSKU|... or CPUcpu) ...

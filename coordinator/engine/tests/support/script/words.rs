@@ -89,6 +89,7 @@ pub fn spec_of(words: &[&str]) -> WorkloadSpec {
         (spec.on_cluster_loss, spec.failover_after) = (OnClusterLoss::Failover, Some(Span(number(after))));
     }
     spec.expected_duration = option(words, "lasts").map(|ms| Span(number(ms)));
+    spec.time_limit = option(words, "stops").map(|ms| Span(number(ms)));
     spec.retries.limit = option(words, "retries").map_or(0, number);
     let names = option(words, "after").into_iter().flat_map(|names| names.split(','));
     spec.depends_on = names.map(|n| Dependency { workload: WorkloadName::new(n).unwrap() }).collect();

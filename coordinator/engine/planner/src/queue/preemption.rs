@@ -78,10 +78,9 @@ impl<'a> Search<'_, 'a> {
                 self.earmark(request.workload, found);
             }
         }
-        let Some(until) = self.cycle.earmarks.all.get(&uid).map(|earmark| earmark.until) else {
-            // The rest of its class has waited longer than a gang that was preempted.
-            return if request.entry.is_retry && !is_ripe { Next::SameClass } else { Next::OtherClass };
-        };
+        // The rest of its class has waited longer than a gang that was preempted.
+        let next = if request.entry.is_retry && !is_ripe { Next::SameClass } else { Next::OtherClass };
+        let Some(until) = self.cycle.earmarks.all.get(&uid).map(|earmark| earmark.until) else { return next };
         if until > self.cycle.context.now {
             self.cycle.plan_again_at(until);
         }
@@ -91,7 +90,7 @@ impl<'a> Search<'_, 'a> {
         let mut with_next = earmarked.clone();
         with_next.add_all(&request.needs);
         let is_owed = self.cycle.ledger.is_entitled_to(&request.class.pool, &with_next, &NOTHING);
-        if is_owed { Next::SameClass } else { Next::OtherClass }
+        if is_owed { Next::SameClass } else { next }
     }
 
     fn can_borrow(&mut self, queued: Queued<'a>, request: &PlacementRequest<'a>) -> bool {

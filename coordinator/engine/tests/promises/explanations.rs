@@ -148,3 +148,28 @@ fn forecast_knows_that_a_handover_is_overtaken() {
     let forecast = world.forecast("owner");
     assert!(forecast.at.is_some_and(|at| (60_000..66_000).contains(&at.0)), "{}", forecast.text);
 }
+
+#[test]
+fn job_behind_a_slightly_longer_one_names_it() {
+    let mut world = World::new(&["1xH100"], DELAY_MS, LAGS[0]);
+    world.submit("first", "w=1x4 lasts=1920000");
+    world.run(1_000);
+    world.submit("gang", "w=1x8");
+    world.run(1_000);
+    world.submit("longer", "w=1x1 lasts=1950000");
+    world.submit("shorter", "w=1x1 lasts=1860000");
+    world.run(1_000);
+    let summary = world.why("shorter").summary;
+    assert!(summary.contains("default/longer is ahead"), "{summary}");
+}
+
+#[test]
+fn reservation_that_is_kept_is_not_called_used() {
+    let mut world = World::new(&["2xH100"], DELAY_MS, LAGS[0]);
+    world.pool("a", "gpu=12");
+    world.submit_many("large", 2, "pool=a w=1x8 firm");
+    world.submit("small", "pool=a w=1x1 firm");
+    world.run(1_000);
+    let summary = world.why("small").summary;
+    assert!(summary.contains("8 are used by such workloads, with 8 more earmarked"), "{summary}");
+}

@@ -18,7 +18,7 @@ use crate::lifecycle::Phase;
 use crate::quota::ledger::NOTHING;
 use crate::state::QueueKey;
 use crate::state::balances::Balances;
-use crate::state::reasons::Shortfall;
+use crate::state::reasons::{QuotaBound, Shortfall};
 use crate::state::usage::needs;
 
 pub(super) struct Rounds<'p, 'a> {
@@ -160,7 +160,9 @@ impl<'a> Rounds<'_, 'a> {
                     Err(miss) => {
                         let pool = &mut step.cycle.pools[queued.pool];
                         pool.wants_more = true;
-                        if let Miss::Quota(Shortfall { resource: Resource::Gpu, kept: 1.., needs, .. }) = miss {
+                        if let Miss::Quota(Shortfall { resource: Resource::Gpu, kept: 1.., needs, bound, .. }) = miss
+                            && bound != QuotaBound::Reservation
+                        {
                             pool.excessive_gpus = pool.excessive_gpus.min(needs);
                         }
                     }

@@ -7,6 +7,7 @@ use protocol::ids::{PoolName, Uid};
 use super::candidates::Miss;
 use super::claims::ActiveClaim;
 use super::cycle::Cycle;
+use super::estimates::time_to_progress;
 use super::models::Allowed;
 use super::order::PoolRank;
 use super::outlook::ComingPreemption;
@@ -203,7 +204,7 @@ impl<'a> Explainer<'_, 'a> {
             let Some(claim) = others.min_by_key(|claim| !claim.withholds_gpus()) else {
                 return match self.cycle.find_place(request, request.admission.borrowing()) {
                     Err(Miss::Quota(shortfall)) => self.over_quota(request, shortfall),
-                    _ => WaitCause::BeingPlaced.into(),
+                    _ => self.longer_one_ahead(request).unwrap_or(WaitCause::BeingPlaced).into(),
                 };
             };
             ahead.push(claim.gang);
@@ -227,6 +228,18 @@ impl<'a> Explainer<'_, 'a> {
         };
         let rule = denied.iter().find_map(|model| self.over_quota(request, model.shortfall.clone()).rule);
         Reason { cause, candidates, rule: rule.or(handover) }
+    }
+
+    /// Names the workload that has stood for a gang's class, if it needs longer to finish or save and so has not fitted.
+    fn longer_one_ahead(&self, request: &PlacementRequest<'a>) -> Option<WaitCause> {
+        let state = self.cycle.context.state;
+        let pool = &request.class.pool;
+        let members = self.cycle.pools[self.cycle.pool_index(pool)?].classes.members.get(request.class)?;
+        let mut ahead = members.range(..request.position).filter_map(|position| state.queue_entry(pool, *position));
+        let first = ahead.find(|entry| !self.cycle.decisions.placed.contains(&entry.uid))?;
+        let first = state.workload(&first.key)?;
+        let is_longer = time_to_progress(state, first) > time_to_progress(state, request.workload);
+        is_longer.then(|| WaitCause::BehindOthers { ahead: 1, first: first.key.to_string() })
     }
 
     /// Describes a gang's claim or reservation.

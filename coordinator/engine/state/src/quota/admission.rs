@@ -146,11 +146,13 @@ impl Ledger<'_> {
     /// Returns how a gang would exceed its pool's reservation, if it is not preemptible.
     pub fn over_reservation(&self, pool: &PoolName, more: &Amounts, request: AdmissionRequest) -> Option<Shortfall> {
         let spec = (request.preemptible == Preemptible::No).then(|| self.pools.spec(pool))??;
-        let mut used = of(&self.non_preemptible, pool).clone();
-        if let Some((_, gang)) = self.first_firm.get(pool).filter(|(first, _)| Some(*first) < request.position) {
-            used.add_all(gang);
-        }
-        over_reservation(spec, pool, &used, more)
+        let ahead = self.first_firm.get(pool).filter(|(first, _)| Some(*first) < request.position);
+        let kept = ahead.map_or(&NOTHING, |(_, gang)| gang);
+        let mut taken = of(&self.non_preemptible, pool).clone();
+        taken.add_all(kept);
+        let short = over_reservation(spec, pool, &taken, more)?;
+        let kept = kept.of(&short.resource);
+        Some(Shortfall { held: short.held.saturating_sub(kept), kept, ..short })
     }
 
     /// Returns how a gang exceeds its pool's entitlement, unless it may borrow the difference.

@@ -339,7 +339,7 @@ impl fmt::Display for Shortfall {
             QuotaBound::Reservation => write!(
                 f,
                 "non-preemptible workloads must fit into the reservation: pool {pool} reserves {most} {resource}, and {held} \
-                 are used by such workloads; this one needs {needs}"
+                 are used by such workloads{kept}; this one needs {needs}"
             ),
         }
     }

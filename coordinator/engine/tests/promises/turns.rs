@@ -115,7 +115,7 @@ fn turn_takes_nothing_that_is_reserved() {
 
 #[test]
 fn turn_yields_to_reservations_but_not_to_shares() {
-    for (pool, running) in [("", 0), ("gpu=2", 1)] {
+    for (pool, running) in [("", 0), ("gpu=2", 1), ("gpu/H100=2", 1)] {
         let mut world = two_rivals("", "saves=600000");
         world.pool("c", pool);
         world.run_long(9 * HOUR);

@@ -89,9 +89,9 @@ fn backfill_starts_only_if_it_can_finish_or_save() {
 #[test]
 fn small_job_does_not_end_a_mostly_reserved_gang() {
     // The pool that is first by name is entitled to the last GPU.
-    for (pool, victims) in [("a", 0), ("z", 1)] {
+    for (pool, reservation, victims) in [("a", "gpu=15", 0), ("z", "gpu=15", 1), ("z", "gpu/H100=15", 1)] {
         let mut world = World::new(&["2xH100"], DELAY_MS, LAGS[0]);
-        [(pool, "gpu=15"), ("b", "")].iter().for_each(|(name, text)| world.pool(name, text));
+        [(pool, reservation), ("b", "")].iter().for_each(|(name, text)| world.pool(name, text));
         world.submit("gang", &format!("pool={pool} w=2x8"));
         world.run(1_000);
         world.submit("tiny", "pool=b w=1x1 runs=1000");

@@ -4,7 +4,7 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::ids::{ClusterName, PoolName, UnixMs};
-use protocol::pool::{Amounts, Resource};
+use protocol::pool::{Amounts, PoolSpec, Resource};
 use protocol::workload::Preemptible;
 
 use super::admission::{ReservedQuota, held_in_tree};
@@ -59,6 +59,13 @@ pub fn demands(state: &State, held: &PoolAmounts, now: UnixMs) -> PoolAmounts {
         demands.entry(pool.clone()).or_default().add_all(held);
     }
     demands
+}
+
+/// Returns a pool's reservation of a resource. Reservations of single models also count as a reservation of `gpu`.
+pub(super) fn reservation_with_models(spec: &PoolSpec, resource: &Resource) -> u64 {
+    let models = spec.resources.0.iter().filter(|(model, _)| matches!(model, Resource::Model(_)));
+    let of_models = models.filter(|_| *resource == Resource::Gpu).map(|(_, quota)| quota.reservation);
+    spec.quota(resource).reservation.max(of_models.fold(0, u64::saturating_add))
 }
 
 /// The pools' quotas.
@@ -155,9 +162,7 @@ impl<'a> Ledger<'a> {
         let of_sibling = |(other, entitled): (&PoolName, &Amounts)| {
             let spec =
                 self.pools.spec(other).filter(|spec| !is_own(other) && spec.parent.as_ref().is_none_or(is_own))?;
-            let models = spec.resources.0.iter().filter(|(model, _)| matches!(model, Resource::Model(_)));
-            let of_models = models.filter(|_| *resource == Resource::Gpu).map(|(_, quota)| quota.reservation).sum();
-            Some(spec.quota(resource).reservation.max(of_models).min(entitled.of(resource)))
+            Some(reservation_with_models(spec, resource).min(entitled.of(resource)))
         };
         self.entitled.iter().filter_map(of_sibling).fold(0, u64::saturating_add)
     }

@@ -9,7 +9,7 @@ use protocol::ids::{PoolName, UnixMs};
 use protocol::pool::{Amounts, Resource, WithinPool};
 use protocol::resources::Resources;
 
-use super::ledger::{Ledger, NOTHING, PoolAmounts, of};
+use super::ledger::{Ledger, NOTHING, PoolAmounts, of, reservation_with_models};
 use crate::commands::PreemptionBasis;
 use crate::level::Level;
 use crate::state::attained_service::{size, size_of};
@@ -204,7 +204,7 @@ impl<'r> Rights<'r> {
             |resource: &Resource| if self.total.gpu_milli > 0 { is_gpu(resource) } else { *resource == Resource::Cpu };
         self.state.pools.apart_from(&self.by.pool, other).any(|pool| {
             self.needs.iter().filter(|(resource, _)| is_main(resource)).any(|(resource, more)| {
-                let reserved = reservation(self.state, pool, resource);
+                let reserved = self.reserved_with_models(pool, resource);
                 more <= reserved && kept(pool, resource) <= reserved - more
             })
         })
@@ -215,10 +215,14 @@ impl<'r> Rights<'r> {
         let kept = self.kept(leaf, Released::nothing(), Ledger::keeps);
         let of_pools = self.state.pools.apart_from(leaf, &self.by.pool).flat_map(|pool| {
             let gpus = self.needs.0.keys().filter(|resource| is_gpu(resource));
-            gpus.map(move |resource| (pool, resource, reservation(self.state, pool, resource)))
+            gpus.map(move |resource| (pool, resource, self.reserved_with_models(pool, resource)))
         });
         let reserving = of_pools.filter(|(.., reserved)| *reserved > 0);
         reserving.map(|(pool, resource, reserved)| kept(pool, resource).saturating_sub(reserved)).min()
+    }
+
+    fn reserved_with_models(&self, pool: &PoolName, resource: &Resource) -> u64 {
+        self.state.pools.spec(pool).map_or(0, |spec| reservation_with_models(spec, resource))
     }
 
     /// Returns why members of another pool hold what the gang is entitled to, if they do. Their pool must exceed its

@@ -179,7 +179,12 @@ impl<'q, 'a> Search<'q, 'a> {
         // An attempt gets its turn if its pool would lose more of a reservation than the job gains.
         let loses_more = |(resource, amount)| {
             branch().any(|pool| {
-                let reserved = spec(snapshot.state, pool).quota(resource).reservation;
+                let settings = spec(snapshot.state, pool);
+                let mut reserved = settings.quota(resource).reservation;
+                if *resource == Resource::Gpu {
+                    let models = settings.resources.0.iter().filter(|(model, _)| matches!(model, Resource::Model(_)));
+                    reserved = reserved.max(models.map(|(_, quota)| quota.reservation).sum());
+                }
                 reserved > 0
                     && amount
                         > snapshot.held_later.of(pool, resource).saturating_sub(reserved)

@@ -48,21 +48,31 @@ fn non_preemptible_demand_ends_at_the_reservation() {
     world.assert_running("half", 1);
 }
 
+/// Returns a world in which pool `a` has the reservation, and one in which its parent has it.
+fn with_owner(clusters: &[&str], reservation: &str) -> [World; 2] {
+    [
+        with_pools(clusters, &[("a", reservation), ("b", "")]),
+        with_pools(clusters, &[("dept", reservation), ("a", "parent=dept"), ("b", "")]),
+    ]
+}
+
 #[test]
 fn owner_of_a_model_gets_the_cluster_it_requires() {
-    let mut world = with_pools(&["1xH100", "1xH100"], &[("a", "gpu/H100=8"), ("b", "")]);
-    world.start_on(0, "borrower", "pool=b w=1x8xH100");
-    world.submit("owner", "pool=a w=1x8xH100 require=r0");
-    world.run(OWED_MS);
-    world.assert_running("owner", 1);
-    world.assert_running("borrower", 1);
+    for mut world in with_owner(&["1xH100", "1xH100"], "gpu/H100=8") {
+        world.start_on(0, "borrower", "pool=b w=1x8xH100");
+        world.submit("owner", "pool=a w=1x8xH100 require=r0");
+        world.run(OWED_MS);
+        world.assert_running("owner", 1);
+        world.assert_running("borrower", 1);
+    }
 }
 
 #[test]
 fn owner_gets_whole_gpus_from_a_node_of_halves() {
-    let mut world = with_pools(&["1xH100"], &[("a", "gpu=4"), ("b", "")]);
-    (0..16).for_each(|number| world.start_on(0, &format!("half{number}"), "pool=b w=1x500mxH100"));
-    world.submit("owner", "pool=a w=1x4");
-    world.run(OWED_MS);
-    assert_eq!(world.running("owner"), 1, "{}", world.story());
+    for mut world in with_owner(&["1xH100"], "gpu=4") {
+        (0..16).for_each(|number| world.start_on(0, &format!("half{number}"), "pool=b w=1x500mxH100"));
+        world.submit("owner", "pool=a w=1x4");
+        world.run(OWED_MS);
+        assert_eq!(world.running("owner"), 1, "{}", world.story());
+    }
 }

@@ -63,14 +63,17 @@ impl<'a> Search<'_, 'a> {
         surveys.filter_map(|survey| survey.candidates.of_pool(&queued.class.pool)?.next_step_at).min()
     }
 
-    /// Returns the GPU model of a gang that is within its pool's reservation of that model.
+    /// Returns the GPU model of a gang that may be within a reservation of that model, by its pool or by one above it.
     fn reserved_model(&self, class: &EquivalenceClass) -> Option<Resource> {
-        let spec =
-            self.cycle.context.state.pools.spec(&class.pool).filter(|_| self.cycle.context.state.level >= Level(8))?;
+        let state = self.cycle.context.state;
+        if state.level < Level(8) {
+            return None;
+        }
         let [model] = &class.gang.iter().find(|group| group.each.gpu_milli > 0)?.skus[..] else { return None };
         let model = Resource::Model(model.clone());
         let wanted = self.cycle.ledger.will_hold(&class.pool, &model).saturating_add(class.total.gpu_milli);
-        (wanted <= spec.quota(&model).reservation).then_some(model)
+        let mut specs = state.pools.with_ancestors(&class.pool).filter_map(|pool| state.pools.spec(pool));
+        specs.any(|spec| wanted <= spec.quota(&model).reservation).then_some(model)
     }
 
     /// Returns false if no idle GPUs of its model can keep such a gang from its reservation.
@@ -79,7 +82,7 @@ impl<'a> Search<'_, 'a> {
         self.cycle.placer.targets.len() > 1 && self.reserved_model(class).is_some_and(is_idle)
     }
 
-    /// Returns true if a gang is within its pool's reservation, and what pools have borrowed may not get it that:
+    /// Returns true if a gang is within a reservation, and what pools have borrowed may not get it that:
     ///
     /// - Idle GPUs of its model, in clusters that it may not use, raise the entitlements of others.
     /// - A borrower has shares of GPUs, so it may have to give up more than it has borrowed before a whole one is free.
@@ -92,11 +95,12 @@ impl<'a> Search<'_, 'a> {
                 .values()
                 .any(|target| target.initially_free().of(&model) > 0 && !request.permits(target))
         };
+        let rights = Rights::new(state, &self.cycle.ledger, request.workload, false, now);
         let mut pools = self.surveys.all.values().flat_map(|survey| &survey.candidates.pools);
         self.reserved_model(request.class).is_some_and(is_idle_elsewhere)
             || (state.level >= Level(8)
-                && pools.any(|pool| pool.borrows && pool.has_shares)
-                && Rights::new(state, &self.cycle.ledger, request.workload, false, now).is_guaranteed)
+                && request.class.total.gpu_milli > 0
+                && pools.any(|pool| pool.borrows && pool.has_shares && rights.is_reserved_against(pool.name)))
     }
 
     /// Returns whether a gang's pool may have victims for it at once, and after the reclaim delay.

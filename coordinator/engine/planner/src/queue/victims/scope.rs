@@ -135,9 +135,11 @@ impl Offers {
     pub(super) fn new(candidates: &Candidates<'_>, rights: &Rights<'_>, scope: Scope<'_>, models: ModelSet) -> Self {
         let mut all = vec![None; candidates.all.len()];
         let mut turns = vec![Turns::default(); candidates.pools.len()];
+        let mut places = BTreeMap::new();
         let may_lose = |pool: &PoolCandidates<'_>| match rights.basis {
             PreemptionBasis::Entitlement => pool.borrows || pool.has_cpu_only || rights.is_guaranteed || rights.moves,
-            _ => scope.spared.is_none_or(|spared| !spared.contains(pool.name)),
+            PreemptionBasis::Reservation => rights.is_reserved_against(pool.name),
+            PreemptionBasis::Turn => scope.spared.is_none_or(|spared| !spared.contains(pool.name)),
         };
         for (pool, turns) in candidates.pools.iter().zip(&mut turns) {
             if !pool.models.matters_to(models)

@@ -161,3 +161,28 @@ fn reclaim_delay_is_inherited() {
     world.run_until_preemption();
     assert!((1_000..1_500).contains(&world.now_ms), "{}", world.story());
 }
+
+#[test]
+fn teams_take_turns_below_their_departments_limit() {
+    for nodes in ["1xH100", "2xH100"] {
+        let mut world = World::new(&[nodes], DELAY_MS, LAGS[1]);
+        world.pool("dept", "gpu=-/8");
+        for team in ["a", "b"] {
+            world.pool(team, "parent=dept");
+            world.submit(&format!("of-{team}"), &format!("pool={team} w=1x8 saves=600000"));
+            world.run(1_000);
+        }
+        world.run_long(9 * HOUR);
+        world.assert_running("of-b", 1);
+        world.assert_running("of-a", 0);
+    }
+}
+
+#[test]
+fn short_half_life_does_not_prevent_turns() {
+    for half_life_ms in [60_000, HOUR] {
+        let mut world = two_rivals(&format!("half-life={half_life_ms}"), "saves=600000");
+        world.run_long(9 * HOUR);
+        world.assert_running("of-b", 1);
+    }
+}

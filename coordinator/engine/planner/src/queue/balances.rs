@@ -15,18 +15,23 @@ use crate::state::balances::{Balances, Share};
 /// at once, and a single plan does not give everything to whoever is furthest behind.
 pub(super) const HORIZON_MS: i128 = 3_600_000;
 /// The least entitlement by which a balance is measured: a tenth of a GPU or of a core.
-const LEAST_ENTITLEMENT: u64 = 100;
+pub(super) const LEAST_ENTITLEMENT: u64 = 100;
+
+/// Returns for how long a balance would pay for a pool's whole entitlement to a resource, in ms.
+pub(super) fn as_time_ms(balance: i128, ledger: &Ledger<'_>, pool: &PoolName, resource: &Resource) -> i128 {
+    balance / i128::from(ledger.entitled(pool).of(resource).max(LEAST_ENTITLEMENT))
+}
 
 /// Returns for how long a pool has missed its whole entitlement to a resource, in ms. That is negative if it is ahead.
 pub(super) fn behind_ms(balances: &Balances, ledger: &Ledger<'_>, pool: &PoolName, resource: &Resource) -> i128 {
-    balances.of(pool, resource) / i128::from(ledger.entitled(pool).of(resource).max(LEAST_ENTITLEMENT))
+    as_time_ms(balances.of(pool, resource), ledger, pool, resource)
 }
 
 /// Returns the same for the resource in which a pool will be furthest ahead after [`HORIZON_MS`], with the opposite sign.
 pub(super) fn ahead_ms(balances: &Balances, ledger: &Ledger<'_>, pool: &PoolName) -> i128 {
     let of_resource = |resource: &Resource| {
         let used = i128::from(ledger.held(pool).of(resource)) * HORIZON_MS - balances.of(pool, resource);
-        (used != 0).then(|| used / i128::from(ledger.entitled(pool).of(resource).max(LEAST_ENTITLEMENT)))
+        (used != 0).then(|| as_time_ms(used, ledger, pool, resource))
     };
     ledger.divided.iter().filter_map(of_resource).max().unwrap_or(0)
 }

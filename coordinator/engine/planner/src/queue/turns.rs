@@ -14,7 +14,7 @@ use protocol::resources::Span;
 use protocol::workload::Preemptible;
 
 use super::PlanContext;
-use super::balances::behind_ms;
+use super::balances::{LEAST_ENTITLEMENT, as_time_ms, behind_ms};
 use super::candidates::Place;
 use super::claims::Terms;
 use super::cycle::Cycle;
@@ -26,7 +26,7 @@ use super::victims::{Scope, VictimSet};
 use crate::commands::PreemptionBasis;
 use crate::level::Level;
 use crate::quota::ledger::NOTHING;
-use crate::state::balances::Balances;
+use crate::state::balances::{Balances, HALF_LIFE};
 use crate::state::recently_ended::SETTLING_MS;
 use crate::state::turns::TURN_MS;
 use crate::state::usage::needs;
@@ -152,28 +152,52 @@ impl<'a> Turns<'_, 'a> {
             if self.cycle.claims.of(gang.uid).is_some() || self.cycle.ledger.is_entitled_to(name, &needs, &NOTHING) {
                 return None;
             }
-            let lacking =
-                lacking(self.cycle, name, &needs).filter(|_| self.cycle.ledger.over_limit(name, &needs).is_none());
-            if let Some((resource, lacking)) = lacking.filter(|_| self.fits_beside_reservations(name, &needs)) {
+            if let Some((resource, lacking)) = lacking(self.cycle, name, &needs)
+                && self.fits_beside_reservations(name, &needs)
+            {
                 return Some(Applicant { gang, resource, lacking });
             }
         }
         None
     }
 
-    /// Returns false if the reservations of other pools would end a gang's turn at once.
+    /// Returns false if the reservations of other pools leave a gang too little of the fleet, or of a limit. Whatever
+    /// else those pools hold may be preempted for the turn.
     fn fits_beside_reservations(&self, pool: &PoolName, needs: &Amounts) -> bool {
-        let mut divided = needs.iter().filter(|(resource, _)| self.cycle.ledger.divided.contains(resource));
+        let ledger = &self.cycle.ledger;
+        let pools = &self.cycle.context.state.pools;
+        let mut divided = needs.iter().filter(|(resource, _)| ledger.divided.contains(resource));
         divided.all(|(resource, more)| {
-            let reserved = self.cycle.ledger.reserved_apart_from(pool, resource);
-            let wanted = self.cycle.ledger.will_hold(pool, resource).saturating_add(more);
-            wanted.saturating_add(reserved) <= self.cycle.ledger.fleet.of(resource)
+            let reserved = ledger.reserved_apart_from(pool, resource);
+            let taken = ledger.will_hold(pool, resource).saturating_add(more).saturating_add(reserved);
+            let is_within_limit = |above: &PoolName| {
+                let limit = pools.spec(above).and_then(|spec| spec.quota(resource).limit);
+                limit.is_none_or(|limit| taken.saturating_sub(ledger.reserved_apart_from(above, resource)) <= limit)
+            };
+            taken <= ledger.fleet.of(resource) && pools.with_ancestors(pool).all(is_within_limit)
         })
     }
 
     fn can_pay(&self, balances: &Balances, applicant: &Applicant<'_>) -> bool {
-        balances.of(&applicant.gang.class.pool, &applicant.resource)
-            >= i128::from(applicant.lacking) * i128::from(LEAD_MS)
+        let price = i128::from(applicant.lacking) * i128::from(LEAD_MS);
+        let price = self.reachable_balance(applicant).map_or(price, |reachable| price.min(reachable));
+        balances.of(&applicant.gang.class.pool, &applicant.resource) >= price
+    }
+
+    /// Returns a balance that an applicant's pool reaches by waiting, or `None` if the pool holds its entitlement.
+    ///
+    /// Decay stops a balance at 1.44 half-lives of its rate, so a higher price would never be paid. This amount is a
+    /// third of that, because the rate follows the entitlement before rounding.
+    fn reachable_balance(&self, applicant: &Applicant<'_>) -> Option<i128> {
+        let ledger = &self.cycle.ledger;
+        let pool = &applicant.gang.class.pool;
+        let entitled = ledger.entitled(pool).of(&applicant.resource);
+        let unused = entitled.saturating_sub(ledger.will_hold(pool, &applicant.resource));
+        if entitled > 0 && unused == 0 {
+            return None;
+        }
+        let half_life = self.cycle.context.state.pools.balance_half_life(pool).unwrap_or(HALF_LIFE);
+        Some(i128::from(unused.max(LEAST_ENTITLEMENT)) * i128::from(half_life.0 / 2))
     }
 
     fn behind_ms(&self, balances: &Balances, applicant: &Applicant<'_>) -> i128 {
@@ -194,12 +218,11 @@ impl<'a> Turns<'_, 'a> {
     /// Returns the pools that are not far enough ahead of an applicant's pool to lose anything for its turn.
     fn spared_pools(&self, applicant: &Applicant<'a>, balances: &Balances) -> BTreeSet<&'a PoolName> {
         let pool = &applicant.gang.class.pool;
-        let is_served =
-            self.cycle.ledger.bound(pool, &applicant.resource).is_some_and(|entitled| {
-                entitled > 0 && self.cycle.ledger.will_hold(pool, &applicant.resource) >= entitled
-            });
-        let threshold =
-            self.behind_ms(balances, applicant) - i128::from(if is_served { SERVED_LEAD_MS } else { LEAD_MS });
+        let lead_ms = match self.reachable_balance(applicant) {
+            Some(balance) => as_time_ms(balance, &self.cycle.ledger, pool, &applicant.resource).min(LEAD_MS.into()),
+            None => SERVED_LEAD_MS.into(),
+        };
+        let threshold = self.behind_ms(balances, applicant) - lead_ms;
         let is_behind =
             |pool: &&PoolName| behind_ms(balances, &self.cycle.ledger, pool, &applicant.resource) > threshold;
         self.cycle.context.state.indices.usage.keys().filter(is_behind).collect()

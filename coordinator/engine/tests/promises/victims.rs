@@ -19,6 +19,36 @@ fn lowest_priority_of_all_clusters_goes_first() {
 }
 
 #[test]
+fn lowest_priority_of_all_clusters_frees_a_limit() {
+    let mut world = World::new(&["1xH100", "1xH100", "1xH100"], DELAY_MS, LAGS[0]);
+    world.pool("a", "gpu=-/16 within");
+    world.submit("low", "pool=a w=1x8 require=r0");
+    world.run(20_000);
+    world.submit("high", "pool=a w=1x8 priority=90 require=r1");
+    world.run(1_000);
+    world.submit("urgent", "pool=a w=1x8 priority=100 require=r2");
+    world.run(3 * OWED_MS);
+    world.assert_running("low", 0);
+    assert_eq!(world.victims, 1, "{}", world.story());
+}
+
+#[test]
+fn jobs_on_other_models_give_a_priority_no_weight() {
+    let mut world = World::new(&["2xH100 1xL4"], DELAY_MS, LAGS[0]);
+    [("a", "gpu/H100=8"), ("b", ""), ("c", "")].iter().for_each(|(name, text)| world.pool(name, text));
+    world.submit("oldest", "pool=c w=1x8xL4");
+    world.run(20_000);
+    world.submit("older", "pool=b w=1x8xH100");
+    world.run(20_000);
+    world.submit("younger", "pool=c w=1x8xH100 priority=1");
+    world.run(1_000);
+    world.submit("owner", "pool=a w=1x8xH100");
+    world.run(OWED_MS);
+    world.assert_running("owner", 1);
+    world.assert_running("older", 1);
+}
+
+#[test]
 fn priorities_change_nothing_between_pools() {
     let mut world = reserved_for_a(2, LAGS[0]);
     world.submit("older", "pool=b w=1x8");

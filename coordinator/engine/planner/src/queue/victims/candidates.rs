@@ -1,8 +1,7 @@
 //! Possible victims in a cluster, and the cost of their loss.
 //!
 //! The cheapest are those without a turn; then those whose GPUs are measured to be idle; then those of the pool that is
-//! furthest ahead; then those with little unsaved work and time to save it, and a late submission. Priorities and
-//! attained service only decide which of a pool's own workloads takes each of the pool's places in that order.
+//! furthest ahead; then those with little unsaved work and time to save it, and a late submission.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -18,6 +17,7 @@ use protocol::workload::Preemptible;
 use smallvec::SmallVec;
 
 use super::Pick;
+use super::places::{Place, places_among};
 use crate::activity::is_idle_on;
 use crate::capacity::IDLE_AFTER_MS;
 use crate::lifecycle::{LifecycleEvent, Phase};
@@ -51,11 +51,10 @@ pub(in crate::queue) enum Kind {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Cost {
     pub(super) has_turn: bool,
-    is_busy: bool,
+    pub(super) is_busy: bool,
     /// How far its pool is ahead, in coarse steps: a small lead does not justify the loss of more work.
     pub(super) ahead: Reverse<u32>,
-    /// The work and the submission of the workload that would have its place without priorities.
-    place: (u64, Reverse<u64>),
+    pub(super) place: Place,
     /// Work that may not be saved, and the time that saving takes: thousandths of a GPU times ms, or of a core for
     /// workloads without GPUs.
     pub(super) work: u64,
@@ -101,7 +100,7 @@ pub(in crate::queue) struct Candidate<'a> {
     pub(super) models: ModelSet,
     pub(super) cost: Cost,
     /// The step of its attained service, in pools that serve the least served first.
-    attained: u64,
+    pub(super) attained: u64,
     /// The ends of its minimum run time and of its turn, if they are still to come.
     pub(super) min_run_until: Option<UnixMs>,
     pub(super) turn_until: Option<UnixMs>,
@@ -126,6 +125,8 @@ pub(in crate::queue) struct PoolCandidates<'a> {
     pub(super) models: ModelSet,
     is_least_served: bool,
     has_min_run_time: bool,
+    /// Whether they differ in priority or attained service.
+    pub(super) has_ranks: bool,
     /// The GPUs of all of them, and of the largest, in thousandths.
     pub(in crate::queue) gpus: u64,
     pub(in crate::queue) largest: u64,
@@ -247,6 +248,7 @@ impl<'a> Candidates<'a> {
                 models: ModelSet::default(),
                 is_least_served: state.pools.spec(name).is_some_and(|spec| spec.order == QueueOrder::LeastServed),
                 has_min_run_time: state.pools.min_run_time(name).0 > 0,
+                has_ranks: false,
                 gpus: 0,
                 largest: 0,
                 has_members: false,
@@ -327,25 +329,20 @@ impl<'a> Candidates<'a> {
         }
     }
 
-    /// Gives the cheapest of a pool's places to its lowest priority. So priorities change nothing between pools.
+    /// Assigns the places for a gang that may use any node of this cluster.
     fn assign_places(&mut self) {
-        let rank = |candidate: &Candidate<'_>| (candidate.workload.spec.priority, Reverse(candidate.attained));
-        let mut first_ranks = vec![None; self.pools.len()];
-        let mut ranked = BTreeSet::new();
-        for candidate in &mut self.all {
-            candidate.cost.place = (candidate.cost.work, Reverse(candidate.workload.order));
-            if *first_ranks[candidate.pool].get_or_insert(rank(candidate)) != rank(candidate) {
-                ranked.insert(candidate.pool);
+        let mut members = vec![vec![]; self.pools.len()];
+        for (index, candidate) in self.all.iter_mut().enumerate() {
+            candidate.cost.place = candidate.own_place();
+            members[candidate.pool].push(index);
+        }
+        for (pool, indices) in self.pools.iter_mut().zip(members) {
+            let candidates = indices.iter().map(|index| &self.all[*index]);
+            pool.has_ranks = !candidates.clone().map(Candidate::rank).all_equal();
+            if pool.has_ranks {
+                let places = places_among(&candidates.collect_vec());
+                indices.iter().zip(places).for_each(|(index, place)| self.all[*index].cost.place = place);
             }
-        }
-        let mut groups: BTreeMap<_, Vec<&mut Candidate<'a>>> = BTreeMap::new();
-        for candidate in self.all.iter_mut().filter(|candidate| ranked.contains(&candidate.pool)) {
-            groups.entry((candidate.pool, candidate.kind, candidate.cost.is_busy)).or_default().push(candidate);
-        }
-        for mut group in groups.into_values() {
-            let places = group.iter().map(|candidate| candidate.cost.place).sorted();
-            group.sort_by_key(|candidate| (rank(candidate), candidate.cost.place));
-            group.into_iter().zip(places).for_each(|(candidate, place)| candidate.cost.place = place);
         }
     }
 

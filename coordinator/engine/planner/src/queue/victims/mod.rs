@@ -3,6 +3,7 @@
 //! | Module | Content |
 //! |---|---|
 //! | `candidates` | what could be preempted, and the cost of each loss |
+//! | `places` | how a pool's priorities change the order of its own candidates |
 //! | `scope` | which of that one gang may take, in which order |
 //! | `domains` | the network domains in which a gang that requires some should search |
 //! | `selection` | a set of victims that the rights to preempt allow together |
@@ -11,6 +12,7 @@
 
 mod candidates;
 mod domains;
+mod places;
 mod scope;
 mod search;
 mod selection;

@@ -1,11 +1,12 @@
 //! Which candidates one gang may take, each by itself, and in which order.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::ids::{PoolName, UnixMs};
 use protocol::pool::{Amounts, Resource};
 
 use super::candidates::{Candidate, Candidates, Cost, Kind, ModelSet, PoolCandidates};
+use super::places::{Place, places_among};
 use crate::commands::PreemptionBasis;
 use crate::quota::ledger::NOTHING;
 use crate::quota::reclaim::{Released, Rights, is_gpu};
@@ -76,6 +77,8 @@ pub(super) struct Offers {
     rights: Vec<Option<Right>>,
     /// By pool.
     turns: Vec<Turns>,
+    /// By candidate, where this gang's order differs from that of the cluster.
+    places: BTreeMap<usize, Place>,
 }
 
 /// Which workloads of a pool a gang may preempt only after their turns.
@@ -149,13 +152,15 @@ impl Offers {
             }
             *turns = Turns::of(pool.name, rights);
             let right = right_in(pool, rights, scope);
-            for candidate in pool
-                .indices
-                .iter()
-                .map(|index| &candidates.all[*index])
-                .filter(|candidate| !candidate.is_taken && candidate.models.matters_to(models))
-            {
+            let of_pool = pool.indices.iter().map(|index| &candidates.all[*index]);
+            let in_the_way = of_pool.filter(|candidate| candidate.models.matters_to(models));
+            for candidate in in_the_way.clone().filter(|candidate| !candidate.is_taken) {
                 all[candidate.index] = right(candidate);
+            }
+            // A high priority must not hide behind the place of a workload that this gang has no use for.
+            if pool.has_ranks && in_the_way.clone().count() < pool.indices.len() {
+                let in_the_way = Vec::from_iter(in_the_way);
+                places.extend(in_the_way.iter().map(|candidate| candidate.index).zip(places_among(&in_the_way)));
             }
         }
         let backfills = candidates.backfills.get(&rights.by.uid).filter(|_| scope.backfills);
@@ -174,10 +179,10 @@ impl Offers {
             (0..).zip(&all).filter(move |(_, right)| right.is_some_and(is_wanted)).map(|(index, _)| index)
         };
         let mut in_order: Vec<u32> = with(true).chain(with(false)).collect();
-        let offers = Self { in_order: vec![], rights: all, turns };
+        let offers = Self { in_order: vec![], rights: all, turns, places };
         let offer = |index: &u32| offers.of(&candidates.all[*index as usize]);
         // For most gangs the candidates are in order already.
-        if !in_order.is_sorted_by_key(|index| offer(index).map(|offer| offer.tier)) {
+        if !offers.places.is_empty() || !in_order.is_sorted_by_key(|index| offer(index).map(|offer| offer.tier)) {
             in_order.sort_by_cached_key(offer);
         }
         Self { in_order, ..offers }
@@ -187,9 +192,10 @@ impl Offers {
         let right = self.rights[candidate.index]?;
         let is_unconditional = !right.is_conditional();
         let protected_until = self.turns[candidate.pool].protected_until(candidate).filter(|_| is_unconditional);
+        let place = self.places.get(&candidate.index).copied().unwrap_or(candidate.cost.place);
         Some(Offer {
             tier: Tier { protected_until, is_unconditional, kind: candidate.kind },
-            cost: candidate.cost,
+            cost: Cost { place, ..candidate.cost },
             candidate: candidate.index,
             frees_gpus: !matches!(right, Right::CpuAndMemory | Right::Claim { frees_gpus: false }),
         })

@@ -14,6 +14,7 @@ use smallvec::SmallVec;
 
 use super::candidates::{Cost, Kind, ModelSet};
 use super::domains;
+use super::places::places_among;
 use super::scope::{Offer, Offers, Scope, Tier, was_preempted, yielded_in_vain};
 use super::selection::{Pick, Selection};
 use super::trial::{Trial, freed_by};
@@ -62,8 +63,8 @@ impl VictimSet<'_> {
     /// Lost work decides which pool pays, and that pool's priorities then decide where.
     pub(in crate::queue) fn cheapest<T: Ord>(sets: Vec<Self>, tie: impl Fn(&Self) -> T) -> Option<Self> {
         let class = |set: &Self| {
-            let worst = set.worst()?;
-            Some((worst.offer.tier, worst.offer.cost.has_turn, worst.offer.cost.ahead))
+            let Offer { tier, cost, .. } = set.worst()?.offer;
+            Some((tier, cost.has_turn, cost.is_busy, cost.ahead))
         };
         let pool = |set: &Self| set.worst().map(|worst| worst.workload.pool.clone());
         let least = sets.iter().min_by_key(|set| (class(set), set.lost_work(), tie(set)))?;
@@ -417,6 +418,11 @@ impl<'s, 'a> Search<'s, 'a> {
             );
         }
         self.trial.work += offers.len() / 4;
+        // Quota is the same in all clusters, so a pool's priorities apply across them.
+        let survey_of = |cluster| others.get(cluster).unwrap_or(self.trial.survey);
+        let candidates = offers.iter().map(|(offer, cluster)| &survey_of(cluster).candidates.all[offer.candidate]);
+        let places = places_among(&Vec::from_iter(candidates));
+        offers.iter_mut().zip(places).for_each(|((offer, _), place)| offer.cost.place = place);
         offers.sort_unstable();
         let pools = &self.query.rights.state.pools;
         while let Some((pool, resource)) = self.lacking(held) {

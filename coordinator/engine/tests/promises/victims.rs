@@ -134,6 +134,17 @@ fn small_job_does_not_end_a_mostly_reserved_gang() {
 }
 
 #[test]
+fn reservation_of_another_model_overrides_no_protection() {
+    let mut world = World::new(&["2xH100 1xL4"], DELAY_MS, LAGS[0]);
+    [("z", "gpu/H100=15"), ("b", "gpu/L4=1")].iter().for_each(|(name, text)| world.pool(name, text));
+    world.submit("gang", "pool=z w=2x8xH100");
+    world.run(1_000);
+    world.submit("tiny", "pool=b w=1x1xH100");
+    world.run(2 * OWED_MS);
+    assert_eq!(world.victims, 0, "{}", world.story());
+}
+
+#[test]
 fn cpu_and_gpu_jobs_stop_displacing_each_other() {
     let mut world = World::new(&["1xH100"], DELAY_MS, LAGS[1]);
     [("a", ""), ("b", "gpu=2 within")].iter().for_each(|(name, text)| world.pool(name, text));

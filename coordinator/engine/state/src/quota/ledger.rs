@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::ids::{ClusterName, PoolName, UnixMs};
 use protocol::pool::{Amounts, PoolSpec, Resource};
+use protocol::sku::Sku;
 use protocol::workload::Preemptible;
 
 use super::admission::{ReservedQuota, held_in_tree};
@@ -61,9 +62,10 @@ pub fn demands(state: &State, held: &PoolAmounts, now: UnixMs) -> PoolAmounts {
     demands
 }
 
-/// Returns a pool's reservation of a resource. Reservations of single models also count as a reservation of `gpu`.
-pub(super) fn reservation_with_models(spec: &PoolSpec, resource: &Resource) -> u64 {
-    let models = spec.resources.0.iter().filter(|(model, _)| matches!(model, Resource::Model(_)));
+/// Returns a pool's reservation of a resource. Reservations of the models that `counts` selects are also
+/// a reservation of `gpu`.
+pub(super) fn reservation_with_models(spec: &PoolSpec, resource: &Resource, counts: impl Fn(&Sku) -> bool) -> u64 {
+    let models = spec.resources.0.iter().filter(|(model, _)| matches!(model, Resource::Model(sku) if counts(sku)));
     let of_models = models.filter(|_| *resource == Resource::Gpu).map(|(_, quota)| quota.reservation);
     spec.quota(resource).reservation.max(of_models.fold(0, u64::saturating_add))
 }
@@ -162,7 +164,7 @@ impl<'a> Ledger<'a> {
         let of_sibling = |(other, entitled): (&PoolName, &Amounts)| {
             let spec =
                 self.pools.spec(other).filter(|spec| !is_own(other) && spec.parent.as_ref().is_none_or(is_own))?;
-            Some(reservation_with_models(spec, resource).min(entitled.of(resource)))
+            Some(reservation_with_models(spec, resource, |_| true).min(entitled.of(resource)))
         };
         self.entitled.iter().filter_map(of_sibling).fold(0, u64::saturating_add)
     }

@@ -8,6 +8,7 @@ use protocol::control::GroupPlacement;
 use protocol::ids::{PoolName, UnixMs};
 use protocol::pool::{Amounts, Resource, WithinPool};
 use protocol::resources::Resources;
+use protocol::sku::Sku;
 
 use super::ledger::{Ledger, NOTHING, PoolAmounts, of, reservation_with_models};
 use crate::commands::PreemptionBasis;
@@ -200,11 +201,14 @@ impl<'r> Rights<'r> {
     /// Returns true if the gang is within the reservation of its pool, or of one above it that `other` is not part of.
     pub fn is_reserved_against(&self, other: &PoolName) -> bool {
         let kept = self.kept(&self.by.pool, Released::nothing(), Ledger::will_hold);
+        let is_accepted = |model: &Sku| {
+            self.by.gang().iter().all(|group| group.each.gpu_milli == 0 || self.state.accepts(group, model))
+        };
         let is_main =
             |resource: &Resource| if self.total.gpu_milli > 0 { is_gpu(resource) } else { *resource == Resource::Cpu };
         self.state.pools.apart_from(&self.by.pool, other).any(|pool| {
             self.needs.iter().filter(|(resource, _)| is_main(resource)).any(|(resource, more)| {
-                let reserved = self.reserved_with_models(pool, resource);
+                let reserved = self.reserved_with_models(pool, resource, is_accepted);
                 more <= reserved && kept(pool, resource) <= reserved - more
             })
         })
@@ -215,14 +219,14 @@ impl<'r> Rights<'r> {
         let kept = self.kept(leaf, Released::nothing(), Ledger::keeps);
         let of_pools = self.state.pools.apart_from(leaf, &self.by.pool).flat_map(|pool| {
             let gpus = self.needs.0.keys().filter(|resource| is_gpu(resource));
-            gpus.map(move |resource| (pool, resource, self.reserved_with_models(pool, resource)))
+            gpus.map(move |resource| (pool, resource, self.reserved_with_models(pool, resource, |_| true)))
         });
         let reserving = of_pools.filter(|(.., reserved)| *reserved > 0);
         reserving.map(|(pool, resource, reserved)| kept(pool, resource).saturating_sub(reserved)).min()
     }
 
-    fn reserved_with_models(&self, pool: &PoolName, resource: &Resource) -> u64 {
-        self.state.pools.spec(pool).map_or(0, |spec| reservation_with_models(spec, resource))
+    fn reserved_with_models(&self, pool: &PoolName, resource: &Resource, counts: impl Fn(&Sku) -> bool) -> u64 {
+        self.state.pools.spec(pool).map_or(0, |spec| reservation_with_models(spec, resource, counts))
     }
 
     /// Returns why members of another pool hold what the gang is entitled to, if they do. Their pool must exceed its

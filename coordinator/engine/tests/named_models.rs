@@ -29,15 +29,30 @@ fn model_is_kept_from_jobs_that_name_none() {
     assert_eq!(warnings.last().unwrap(), reason);
 }
 
-#[test]
-fn unwanted_model_is_not_divided() {
-    let mut world = OneCluster::new(0, 8, &[("a", ""), ("b", "")], 0);
+/// Returns a node of H100, and one of B200, which only workloads that name it may use.
+fn with_named_only_node(pools: &[(&str, &str)]) -> OneCluster {
+    let mut world = OneCluster::new(0, 8, pools, 0);
     world.apply(Command::RaiseLevel { to: Level::LATEST }).unwrap();
     let nodes = [("n0", "H100"), ("n1", "B200")].map(|(name, model)| node(name, Some(model), resources(64, 512, 8)));
     world.fleet.set("eu-1", nodes.into());
     let info = ClusterInfo { named_only: [Sku::from_driver("B200")].into(), ..info("eu-1", "eu-west") };
     let last_command = CommandNumber(0);
     world.apply(Command::Join { info, incarnation: Incarnation(1), last_command, attempts: vec![] }).unwrap();
+    world
+}
+
+#[test]
+fn static_reservation_of_the_model_leaves_others_whole() {
+    let mut world = with_named_only_node(&[("a", "gpu=8"), ("b", "gpu/B200=8/-/1/static"), ("c", "")]);
+    world.submit("borrower", (1, 8), |spec| spec.pool = Some(script::pool("c").into()));
+    assert_eq!(world.plan().bindings.len(), 1);
+    world.submit("owner", (1, 8), |spec| spec.pool = Some(script::pool("a").into()));
+    assert_eq!(world.plan().preemptions.len(), 1);
+}
+
+#[test]
+fn unwanted_model_is_not_divided() {
+    let mut world = with_named_only_node(&[("a", ""), ("b", "")]);
     for pool in ["a", "b"] {
         for number in 0..2 {
             world.submit(&format!("{pool}{number}"), (1, 4), |spec| spec.pool = Some(script::pool(pool).into()));

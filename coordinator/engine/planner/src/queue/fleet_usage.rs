@@ -12,7 +12,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 use protocol::ids::{ClusterName, PoolName};
-use protocol::pool::{Amounts, Quota, Resource};
+use protocol::pool::{Amounts, Lending, Quota, Resource};
 use protocol::workload::{GroupNeed, Preemptible};
 
 use super::PlanContext;
@@ -163,10 +163,24 @@ impl FleetUsage {
     fn remove_unnamed_models(&mut self, state: &State) {
         let named_only =
             self.fleet.iter().filter(|(model, _)| matches!(model, Resource::Model(sku) if state.is_named_only(sku)));
-        let unwanted = named_only.map(|(model, total)| {
-            self.demands.values().fold(total, |left, demand| left.saturating_sub(demand.of(model)))
-        });
+        let unwanted = named_only.map(|(model, total)| total.saturating_sub(self.wanted(state, model)));
         self.fleet.take(&Resource::Gpu, unwanted.sum());
+    }
+
+    /// Returns how much of a model all pools demand, or keep free by STATIC reservations.
+    fn wanted(&self, state: &State, model: &Resource) -> u64 {
+        let pools = &state.pools;
+        let mut wanted: Vec<(&PoolName, u64)> = self.demands.iter().map(|(pool, all)| (pool, all.of(model))).collect();
+        let quotas = pools.all().into_iter().map(|(pool, spec)| (pool, spec.quota(model)));
+        let mut keepers = Vec::from_iter(quotas.filter(|(_, quota)| quota.lending == Lending::Static));
+        // A reservation includes those of the pools below it, so the deepest pools are counted first.
+        keepers.sort_by_key(|(pool, _)| pools.with_ancestors(pool).count());
+        for (keeper, quota) in keepers.into_iter().rev() {
+            let below = wanted.iter().filter(|(pool, _)| pools.with_ancestors(pool).any(|above| above == keeper));
+            let unused = below.fold(quota.reservation, |left, (_, amount)| left.saturating_sub(*amount));
+            wanted.push((keeper, unused));
+        }
+        wanted.into_iter().map(|(_, amount)| amount).fold(0, u64::saturating_add)
     }
 
     /// Counts groups that accept several models as demand for each of them that is divided. Otherwise their pools would

@@ -166,15 +166,15 @@ impl<'a> Turns<'_, 'a> {
     fn fits_beside_reservations(&self, pool: &PoolName, needs: &Amounts) -> bool {
         let ledger = &self.cycle.ledger;
         let pools = &self.cycle.context.state.pools;
-        let mut divided = needs.iter().filter(|(resource, _)| ledger.divided.contains(resource));
-        divided.all(|(resource, more)| {
+        needs.iter().all(|(resource, more)| {
             let reserved = ledger.reserved_apart_from(pool, resource);
             let taken = ledger.will_hold(pool, resource).saturating_add(more).saturating_add(reserved);
             let is_within_limit = |above: &PoolName| {
                 let limit = pools.spec(above).and_then(|spec| spec.quota(resource).limit);
                 limit.is_none_or(|limit| taken.saturating_sub(ledger.reserved_apart_from(above, resource)) <= limit)
             };
-            taken <= ledger.fleet.of(resource) && pools.with_ancestors(pool).all(is_within_limit)
+            let fits_fleet = !ledger.divided.contains(resource) || taken <= ledger.fleet.of(resource);
+            fits_fleet && pools.with_ancestors(pool).all(is_within_limit)
         })
     }
 

@@ -203,6 +203,31 @@ mod tests {
     }
 
     #[test]
+    fn stored_credit_continues_as_the_balance() {
+        /// The types of 0.3.0.
+        #[derive(Record)]
+        struct Credit {
+            at: UnixMs,
+            balances: BTreeMap<(PoolName, Resource), Account>,
+            granted: BTreeMap<PoolName, UnixMs>,
+        }
+        #[derive(Record)]
+        struct Account {
+            sum: i128,
+            rate: i128,
+            most: i128,
+        }
+        let sum = i128::from(5_000 * HOUR);
+        let accounts = [((DEFAULT.clone(), Resource::Gpu), Account { sum, rate: 1_000, most: sum })];
+        let credit = Credit { at: UnixMs(0), balances: accounts.into(), granted: BTreeMap::new() };
+        let mut writer = record::Writer::after(vec![]);
+        credit.write(&mut writer);
+        let (stored, _) = writer.finish();
+        let mut balances = Balances::read(&mut record::Reader::new(&stored, 1 << 20)).unwrap();
+        assert_eq!(hours_at(&mut balances, HOUR, [0, 0, 0]), 6);
+    }
+
+    #[test]
     fn balance_halves_in_a_half_life() {
         let mut balances = Balances::default();
         hours_at(&mut balances, 0, [1_001, 0, 2_000]);

@@ -56,9 +56,10 @@ impl Run<'_> {
 
 /// Returns the runs of the original trace: a policy, and the settings of the planner.
 fn as_it_is() -> Vec<(Name, Terms)> {
-    let (least, first) = (QueueOrder::LeastServed, QueueOrder::Submitted);
-    // The slowest runs start first.
-    let ours = [(least, false), (least, true), (first, false), (first, true)];
+    let least = QueueOrder::LeastServed;
+    let first = QueueOrder::Submitted;
+    // The default settings start first, because the targets are about them. The slowest runs follow.
+    let ours = [(first, false), (least, false), (least, true), (first, true)];
     let ours = ours.map(|(order, declared)| (Name::Tidewater, Terms { declared, order }));
     let others = Name::waits().filter(|name| *name != Name::Tidewater).map(|name| (name, Terms::default()));
     ours.into_iter().chain(others).collect()

@@ -4,7 +4,7 @@
 //! cluster: that of the policy's choice if it has enough, else the one with the most unused nodes.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 
 use super::accounts::Accounts;
 use super::{Trace, WaitsError, WaitsResult};
@@ -18,7 +18,8 @@ pub(super) fn run(trace: &Trace, name: Name, seed: u64, mut tick: impl FnMut(u64
     let mut policy = name.policy(&accounts.fleet, &world, seed);
     let mut arrivals = (0..trace.jobs.len()).peekable();
     let mut running: BinaryHeap<Reverse<(u64, usize)>> = BinaryHeap::new();
-    let mut queue: BTreeSet<usize> = BTreeSet::new();
+    // If a job doesn't fit now, later ones with as many GPUs don't either. So only the first of each size is tried.
+    let mut by_size: BTreeMap<u32, VecDeque<usize>> = BTreeMap::new();
     loop {
         let arrival = arrivals.peek().map(|job| trace.jobs[*job].arrival_ms);
         let end = running.peek().map(|Reverse((at, _))| *at);
@@ -30,26 +31,21 @@ pub(super) fn run(trace: &Trace, name: Name, seed: u64, mut tick: impl FnMut(u64
         }
         while let Some(job) = arrivals.next_if(|job| trace.jobs[*job].arrival_ms <= now) {
             accounts.arrive(job);
-            queue.insert(job);
+            by_size.entry(trace.jobs[job].gpus).or_default().push_back(job);
         }
-        // If a job doesn't fit now, later ones with the same request don't either.
-        let mut unplaceable: BTreeSet<u32> = BTreeSet::new();
-        for job in queue.clone() {
-            let gpus = trace.jobs[job].gpus;
+        let mut heads: BTreeSet<usize> = by_size.values().filter_map(VecDeque::front).copied().collect();
+        while let Some(job) = heads.pop_first() {
             let (members, pod) = trace.pods(job);
-            if unplaceable.contains(&gpus) {
-                continue;
-            }
             match choose(&accounts, policy.as_mut(), members, &pod) {
                 Some(nodes) => {
                     accounts.start(job, &pod, nodes)?;
                     running.push(Reverse((now + trace.jobs[job].duration_ms, job)));
-                    queue.remove(&job);
+                    let queue = by_size.entry(trace.jobs[job].gpus).or_default();
+                    queue.pop_front();
+                    heads.extend(queue.front());
                 }
                 None if name == Name::StrictFifo => break,
-                None => {
-                    unplaceable.insert(gpus);
-                }
+                None => {}
             }
         }
         tick(accounts.ended());

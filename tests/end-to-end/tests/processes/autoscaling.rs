@@ -55,6 +55,16 @@ fn answer(kubectl: &Kubectl<'_>, name: &str, condition: Value) -> anyhow::Result
     kubectl.run(&["patch", "provisioningrequest", name, NAMESPACE, "--type=merge", "--patch", &patch]).map(drop)
 }
 
+/// Writes an event as the Cluster Autoscaler does.
+fn record(kubectl: &Kubectl<'_>, object: Value, reason: &str, message: &str) -> anyhow::Result<()> {
+    let event = json!({
+        "apiVersion": "v1", "kind": "Event", "metadata": {"generateName": "event-", "namespace": object["namespace"]},
+        "type": if object["kind"] == "Pod" { "Normal" } else { "Warning" },
+        "involvedObject": object, "source": {"component": "cluster-autoscaler"}, "reason": reason, "message": message,
+    });
+    kubectl.give(&["create", "-f", "-"], &[event]).map(drop)
+}
+
 struct User<'a> {
     test_env: &'a TestEnvironment,
     api: Api,
@@ -108,7 +118,10 @@ pub fn short_delivery_moves_on(test_env: &TestEnvironment) -> anyhow::Result<Tes
     let name = text(&request["metadata"]["name"]);
     let answer = |condition: Value| answer(&north, &name, condition);
     answer(json!({"type": "Accepted", "status": "True"}))?;
+    let status = json!({"kind": "ConfigMap", "namespace": "kube-system", "name": "cluster-autoscaler-status"});
+    record(&north, status, "ScaleUpFailed", "the zone has no more machines")?;
     deliver(&north, 0..5)?;
+    user.until_printed(&["why", "big"], "the zone has no more machines")?;
     user.until_printed(&["why", "big"], "5 of 8 have arrived")?;
     user.until_printed(&["forecast", "big"], "3 new nodes")?;
     let group = user.api.get("/capacity")?["nodeGroups"][0].take();
@@ -120,12 +133,16 @@ pub fn short_delivery_moves_on(test_env: &TestEnvironment) -> anyhow::Result<Tes
         let current = until_objects(&north, "provisioningrequests", 1)?.remove(0);
         Ok((current["metadata"]["uid"] != request["metadata"]["uid"]).then_some(()))
     })?;
+    let namespace = text(&request["metadata"]["namespace"]);
+    let pod = format!("{name}-0-0");
+    let invented = json!({"kind": "Pod", "namespace": namespace, "name": pod, "uid": format!("{namespace}/{pod}")});
+    record(&north, invented, "NotTriggerScaleUp", "1 in backoff")?;
     answer(
         json!({"type": "Provisioned", "status": "False", "reason": "CapacityIsNotFound", "message": "out of stock"}),
     )?;
     until_objects(&south, "pods", 8)?;
     until_objects(&north, "provisioningrequests,podtemplates", 0)?;
-    user.until_printed(&["capacity"], "out of stock")?;
+    user.until_printed(&["capacity"], "out of stock); NotTriggerScaleUp: 1 in backoff")?;
 
     deliver(&south, 0..4)?;
     federation.kill_agent(1);
@@ -174,14 +191,10 @@ pub fn waits_are_explained(test_env: &TestEnvironment) -> anyhow::Result<TestRes
     let placeholder = until_objects(&kubectl, "pods", 1)?.remove(0)["metadata"].take();
     until_objects(&kubectl, "provisioningrequests", 0)?;
     let cause = "pod didn't trigger scale-up: 1 in backoff after failed scale-up";
-    let event = json!({
-        "apiVersion": "v1", "kind": "Event", "metadata": {"name": "backoff", "namespace": placeholder["namespace"]},
-        "involvedObject": {
-            "kind": "Pod", "namespace": placeholder["namespace"], "name": placeholder["name"], "uid": placeholder["uid"],
-        },
-        "source": {"component": "cluster-autoscaler"}, "reason": "NotTriggerScaleUp", "message": cause,
+    let pod = json!({
+        "kind": "Pod", "namespace": placeholder["namespace"], "name": placeholder["name"], "uid": placeholder["uid"],
     });
-    kubectl.give(&["create", "-f", "-"], &[event])?;
+    record(&kubectl, pod, "NotTriggerScaleUp", cause)?;
     user.until_printed(&["why", "big"], cause)?;
 
     let request = until_objects(&kubectl, "provisioningrequests", 1)?.remove(0);

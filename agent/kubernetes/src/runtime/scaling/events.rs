@@ -3,15 +3,26 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Event;
+use k8s_openapi::jiff::Timestamp;
 use kube::Api;
 use kube::api::ListParams;
 use protocol::autoscaling::PLACEHOLDERS;
+use protocol::ids::UnixMs;
 use tokio::time::Instant;
 
 use super::super::shared::Shared;
 
-/// The components as which autoscalers write events.
-const AUTOSCALERS: [&str; 2] = ["cluster-autoscaler", "karpenter"];
+/// The namespace of the Cluster Autoscaler's status ConfigMap, unless its `--namespace` names another one.
+const STATUS_NAMESPACE: &str = "kube-system";
+/// The namespaces and field selectors of the events that matter.
+const SELECTIONS: [(&str, &str); 3] = [
+    (PLACEHOLDERS, "source=cluster-autoscaler"),
+    (PLACEHOLDERS, "source=karpenter"),
+    (STATUS_NAMESPACE, "source=cluster-autoscaler,type=Warning,involvedObject.kind=ConfigMap"),
+];
+/// The reasons with which the Cluster Autoscaler reports that the cloud has not delivered. These events belong to its
+/// status ConfigMap, and name the node group only by the cloud's identifier.
+const CLOUD_FAILURES: [&str; 3] = ["ScaleUpFailed", "ScaleUpTimedOut", "FailedToScaleUpGroup"];
 
 /// The autoscalers' events, as they were last listed.
 #[derive(Default)]
@@ -35,24 +46,44 @@ impl AutoscalerEvents {
         }
         let comment = |event: &Event| {
             let demand = objects.get(event.involved_object.uid.as_ref()?)?;
-            let reason = event.reason.as_deref().unwrap_or_default();
-            Some((demand.clone(), format!("{reason}: {}", event.message.as_deref()?)))
+            Some((demand.clone(), quote(event)?))
         };
         self.events.iter().filter_map(comment).collect()
     }
 
+    /// Returns the cloud's last failure in any node group, unless that failure was before `since`.
+    pub(super) fn cloud_failure(&self, since: UnixMs) -> Option<String> {
+        let is_failure =
+            |event: &&Event| event.reason.as_deref().is_some_and(|reason| CLOUD_FAILURES.contains(&reason));
+        let event = self.events.iter().rfind(is_failure)?;
+        // The times of events have whole seconds.
+        if u64::try_from(last_seen(event)?.as_second()).ok()? < since.0 / 1_000 {
+            return None;
+        }
+        Some(format!("the last failure in this cluster was {}", quote(event)?))
+    }
+
     async fn list(&mut self, shared: &Shared) {
         let api = &shared.api;
-        let all: Api<Event> = Api::namespaced(api.client(), PLACEHOLDERS);
         self.listed_at = Some(Instant::now());
         let mut events = vec![];
-        for autoscaler in AUTOSCALERS {
-            match api.send(all.list(&ListParams::default().fields(&format!("source={autoscaler}")))).await {
+        for (namespace, fields) in SELECTIONS {
+            let all: Api<Event> = Api::namespaced(api.client(), namespace);
+            match api.send(all.list(&ListParams::default().fields(fields))).await {
                 Ok(listed) => events.extend(listed.items),
+                Err(error) if error.is_forbidden() => tracing::debug!(%error, namespace, "events may not be listed"),
                 Err(error) => return tracing::debug!(%error, "the autoscaler's events can't be read"),
             }
         }
-        events.sort_by_key(|event| event.last_timestamp.clone().or(event.metadata.creation_timestamp.clone()));
+        events.sort_by_key(last_seen);
         self.events = events;
     }
+}
+
+fn last_seen(event: &Event) -> Option<Timestamp> {
+    event.last_timestamp.as_ref().or(event.metadata.creation_timestamp.as_ref()).map(|time| time.0)
+}
+
+fn quote(event: &Event) -> Option<String> {
+    Some(format!("{}: {}", event.reason.as_deref().unwrap_or_default(), event.message.as_deref()?))
 }

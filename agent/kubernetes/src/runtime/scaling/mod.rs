@@ -112,6 +112,13 @@ enum Trouble {
     Delayed(String),
 }
 
+impl Trouble {
+    fn reason(&self) -> &String {
+        let (Self::Failed(reason) | Self::Rejected(reason) | Self::Delayed(reason)) = self;
+        reason
+    }
+}
+
 /// The result of one comparison.
 #[derive(Default)]
 struct Outcome {
@@ -155,14 +162,21 @@ pub(super) async fn run(shared: &Shared, autoscaling: &Autoscaling) {
         let mut failures = vec![];
         let mut delays = vec![];
         for demand in &demands {
-            match outcome.troubles.get(&demand.name) {
-                Some(Trouble::Failed(reason)) => failures.push(demand.failure(reason)),
-                Some(Trouble::Rejected(reason)) => {
+            let trouble = outcome.troubles.get(&demand.name);
+            let cloud_failure = events.cloud_failure(demand.ordered_at(autoscaling));
+            let causes = [trouble.map(Trouble::reason), comments.get(&demand.name), cloud_failure.as_ref()];
+            let causes: Vec<&str> = causes.into_iter().flatten().map(String::as_str).collect();
+            if causes.is_empty() {
+                continue;
+            }
+            let report = demand.failure(&causes.join("; "));
+            match trouble {
+                Some(Trouble::Failed(_)) => failures.push(report),
+                Some(Trouble::Rejected(_)) => {
                     let since = rejected_since.entry(demand.name.clone()).or_insert_with(Instant::now);
-                    failures.extend((since.elapsed() >= REJECTION_PATIENCE).then(|| demand.failure(reason)));
+                    failures.extend((since.elapsed() >= REJECTION_PATIENCE).then_some(report));
                 }
-                Some(Trouble::Delayed(reason)) => delays.push(demand.failure(reason)),
-                None => delays.extend(comments.get(&demand.name).map(|comment| demand.failure(comment))),
+                Some(Trouble::Delayed(_)) | None => delays.push(report),
             }
         }
         let mut state = scaling.lock();

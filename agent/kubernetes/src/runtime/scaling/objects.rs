@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use protocol::autoscaling::{Autoscaling, FailedOrder, GroupDemand, KARPENTER_SPOT, NodeGroup, ScaleOrder};
-use protocol::ids::NodeName;
+use protocol::ids::{NodeName, UnixMs};
 use protocol::kubernetes::{ARCH, GPU, HOSTNAME, Toleration, is_extended};
 use serde_json::{Map, Value, json};
 
@@ -59,6 +59,12 @@ impl<'a> Demand<'a> {
     /// Returns a name that changes with the order, for objects that can't be changed.
     pub(super) fn exact_name(&self) -> String {
         format!("{}-{}-{}", self.name, self.demand.nodes, self.order.deadline.0)
+    }
+
+    /// Returns when the leader made the order. Its deadline follows from the longest timeout of its groups.
+    pub(super) fn ordered_at(&self, autoscaling: &Autoscaling) -> UnixMs {
+        let groups = self.order.demands.iter().filter_map(|demand| autoscaling.group(&demand.group));
+        UnixMs(self.order.deadline.0.saturating_sub(groups.map(|group| group.timeout.0).max().unwrap_or(0)))
     }
 
     pub(super) fn failure(&self, reason: &str) -> FailedOrder {

@@ -139,6 +139,8 @@ pub(super) async fn reconcile(
         let Some(demand) = wanted.get(&name_of(request)) else { continue };
         troubles.extend(trouble(request).map(|trouble| (demand.name.clone(), trouble)));
         objects.extend(request.metadata.uid.clone().map(|uid| (uid, demand.name.clone())));
+        // The autoscaler invents a pod for each node of a request, and its events name those pods. This is the first.
+        objects.insert(format!("{PLACEHOLDERS}/{}-0-0", name_of(request)), demand.name.clone());
     }
     let is_active = !(wanted.is_empty() && requests.is_empty() && templates.is_empty());
     Ok(Some(Outcome { troubles, objects, is_active }))

@@ -63,10 +63,11 @@ spec:
         !object.metadata.?labels[?'spark-role'].hasValue() &&
         !request.userInfo.username.startsWith('system:serviceaccount:' + request.namespace + ':')
     # Meshes let a pod choose the image of its injected containers, so the repository is checked too.
-    # Istio's annotation with overrides could replace their command or mounts.
+    # Istio's annotation with overrides could replace their command or mounts. Linkerd always sets one command.
     - name: injected
       expression: >-
-        variables.containers.filter(c, variables.isListed && !has(c.command) &&
+        variables.containers.filter(c, variables.isListed &&
+        (!has(c.command) || c.command == ['/usr/lib/linkerd/linkerd2-proxy-init']) &&
         !('proxy.istio.io/overrides' in object.metadata.annotations) &&
         !(c.name in object.metadata.annotations['tidewater.dev/own-containers'].split(',')) && (
         {{- range $name, $repository := . }}

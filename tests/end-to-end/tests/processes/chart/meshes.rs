@@ -55,6 +55,14 @@ job other-image "mesh/image: docker.io/istio/proxyv2-own" '' | tidewater submit 
 job overridden "mesh/image: '$IMAGE', proxy.istio.io/overrides: '{}'" '' | tidewater submit -f -
 for name in written other-image overridden; do eventually prints 'as container istio-init does' tidewater why $name; done
 
+# Linkerd's injected container has a command. No other command is admitted.
+with_command() {
+  echo "{apiVersion: v1, kind: Pod, metadata: {name: p, labels: {tidewater.dev/of-job: ''}, annotations: {tidewater.dev/own-containers: main}},
+    spec: {containers: [${own%\}}, command: [$1]}]}}" | $KUBECTL create --dry-run=server -f -
+}
+with_command /usr/lib/linkerd/linkerd2-proxy-init
+fails 1 'as container istio-init does' with_command sh
+
 # A job's service account can't write the agent's annotation, with or without a controller in between.
 $KUBECTL create rolebinding all --clusterrole=edit --serviceaccount=default:spark
 as_job() { $KUBECTL create --as=system:serviceaccount:default:spark --dry-run=server -f "$1"; }

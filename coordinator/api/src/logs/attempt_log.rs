@@ -1,8 +1,11 @@
 //! Reads the log of one attempt, and passes on each line once, however often the log is opened.
 
+use std::time::Duration;
+
 use coordinator::handle::LogQuery;
 use futures_util::StreamExt;
 use protocol::log_position::{LogHints, LogScanner, NewLines, Piece, Positions};
+use tokio::time::{Instant, sleep};
 
 use super::Window;
 use super::copies::{self, LogCopy, Unreadable};
@@ -13,6 +16,11 @@ use crate::errors::ApiError;
 
 /// The most bytes of the members in hints. The logs of further members are read from their start.
 const MAX_HINT_BYTES: usize = 100_000;
+/// The time after which a log is requested again. Its agent may return, or its container may be restarted.
+pub(super) const REOPEN_INTERVAL: Duration = Duration::from_secs(2);
+/// How long an agent may be disconnected before its log of an ended attempt is given up, in multiples of the API's time
+/// limit.
+pub(super) const RECONNECT_PATIENCE: u32 = 6;
 
 pub(crate) struct AttemptLog {
     api: Api,
@@ -23,6 +31,8 @@ pub(crate) struct AttemptLog {
     copy: Option<LogCopy>,
     /// True once the agent has failed, so that no further reading waits for it.
     uses_kept: bool,
+    /// Since when the reading has waited for its agent.
+    interrupted_at: Option<Instant>,
     is_at_end: bool,
 }
 
@@ -30,7 +40,16 @@ impl AttemptLog {
     /// Prepares to read the lines of a window that come after these positions.
     pub fn new(api: Api, selected: Selected, window: Window, seen: Positions) -> Self {
         let lines = NewLines::after(seen, window.since_ns, window.timestamps);
-        Self { api, selected, lines, tail: window.tail, copy: None, uses_kept: false, is_at_end: false }
+        Self {
+            api,
+            selected,
+            lines,
+            tail: window.tail,
+            copy: None,
+            uses_kept: false,
+            interrupted_at: None,
+            is_at_end: false,
+        }
     }
 
     /// Lets the next call open the log again.
@@ -62,8 +81,13 @@ impl AttemptLog {
         }
         while !self.is_at_end {
             let Some(copy) = &mut self.copy else {
+                let is_resumed = !self.uses_kept && !self.lines.seen.is_empty();
                 let copy = self.open(self.selected.clone(), self.hints(&self.lines.seen)).await?;
-                self.begin(copy);
+                if is_resumed {
+                    self.resume(copy).await;
+                } else {
+                    self.begin(copy);
+                }
                 continue;
             };
             let new = match copy.chunks.next().await {
@@ -71,7 +95,8 @@ impl AttemptLog {
                 Some(Err(failure)) => {
                     self.copy = None;
                     let kept = copies::open_kept(&self.api, &self.selected).await;
-                    self.begin(kept.map_err(|_| Unreadable::of_agent(&self.selected.query, failure))?);
+                    let kept = kept.map_err(|_| Unreadable::of_agent(&self.selected.query, failure))?;
+                    self.resume(kept).await;
                     continue;
                 }
                 None => {
@@ -81,10 +106,25 @@ impl AttemptLog {
                 }
             };
             if !new.is_empty() {
+                self.interrupted_at = None;
                 return Ok(Some(new));
             }
         }
         Ok(None)
+    }
+
+    /// Continues with a copy, or pauses before the agent is tried again. A brief loss of the agent must not cost a reader
+    /// the middle of a log.
+    async fn resume(&mut self, copy: LogCopy) {
+        let patience = self.api.settings().timeout * RECONNECT_PATIENCE;
+        let may_wait = self.interrupted_at.is_none_or(|at| at.elapsed() < patience);
+        if !may_wait || !copy.may_be_shorter_than_agents() {
+            return self.begin(copy);
+        }
+        drop(copy);
+        self.interrupted_at.get_or_insert_with(Instant::now);
+        self.uses_kept = false;
+        sleep(REOPEN_INTERVAL).await;
     }
 
     fn begin(&mut self, copy: LogCopy) {

@@ -1,12 +1,14 @@
 //! Opens a copy of an attempt's log: that of its agent, which may be longer, or else the kept one.
 
 use std::fmt;
+use std::io::BufRead;
 
 use axum::body::Bytes;
 use coordinator::handle::{LogFailure, LogQuery};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use history::logs::Part;
 use protocol::ids::ClusterName;
+use protocol::log_excerpt::is_gap_note;
 use protocol::log_lines::LineFilter;
 use protocol::log_position::LogHints;
 use tokio::sync::mpsc;
@@ -75,29 +77,39 @@ pub(super) type Chunks = BoxStream<'static, Result<Bytes, LogFailure>>;
 pub(super) struct LogCopy {
     pub chunks: Chunks,
     pub is_kept: bool,
+    /// The text of a kept copy that stands in for an agent which is out of reach.
+    stand_in: Option<Bytes>,
+}
+
+impl LogCopy {
+    /// Returns true if this copy lacks lines that the agent may still have.
+    pub fn may_be_shorter_than_agents(&self) -> bool {
+        let Some(text) = &self.stand_in else { return false };
+        BufRead::split(&text[..], b'\n').map_while(Result::ok).any(|line| line.ends_with(b"]") && is_gap_note(&line))
+    }
 }
 
 /// Opens the agent's copy, or the kept one if the agent lacks it or is silent.
 pub(super) async fn open(api: &Api, log: &Selected, hints: LogHints) -> Result<LogCopy, Unreadable> {
     let query = &log.query;
     let mut opened = open_at_agent(api, query.clone(), hints).await?;
-    let lacks_worker = matches!(opened, AgentLog::Failed(LogFailure::NoWorkerLog | LogFailure::NoLog));
-    if let Some(lines) = log.lines.clone().filter(|_| lacks_worker) {
+    let lacks_log = matches!(opened, AgentLog::Failed(LogFailure::NoWorkerLog | LogFailure::NoLog));
+    if let Some(lines) = log.lines.clone().filter(|_| lacks_log) {
         // Hints would name no member of the merged log.
         let all = open_at_agent(api, LogQuery { worker: None, ..query.clone() }, LogHints::default()).await?;
         if let AgentLog::Open(chunks) = all {
             opened = AgentLog::Open(only_member(chunks, lines));
         }
     }
-    let of_agent = |chunks| Ok(LogCopy { chunks, is_kept: false });
+    let of_agent = |chunks| Ok(LogCopy { chunks, is_kept: false, stand_in: None });
     match opened {
         AgentLog::Open(chunks) => of_agent(chunks),
         AgentLog::Silent(chunks) => open_kept(api, log).await.or_else(|_| of_agent(chunks)),
-        AgentLog::Failed(failure) => open_kept(api, log).await.map_err(|of_store| Unreadable::Agent {
-            cluster: query.cluster.clone(),
-            failure,
-            of_store,
-        }),
+        AgentLog::Failed(failure) => match open_kept(api, log).await {
+            Ok(kept) if lacks_log => Ok(LogCopy { stand_in: None, ..kept }),
+            Ok(kept) => Ok(kept),
+            Err(of_store) => Err(Unreadable::Agent { cluster: query.cluster.clone(), failure, of_store }),
+        },
     }
 }
 
@@ -137,6 +149,7 @@ pub(super) async fn open_kept(api: &Api, log: &Selected) -> Result<LogCopy, Opti
     let text = store.get(&log.namespace, query.attempt, part).await.map_err(|error| error.to_string())?;
     let text = text.ok_or_else(|| "this coordinator has no copy".to_owned())?;
     let share = api.take(Resource::Transfers, text.len() as u64 >> 20).map_err(|error| error.to_string())?;
+    let stand_in = Some(text.clone());
     let chunks = stream::iter((0..text.len()).step_by(CHUNK)).map(move |start| {
         let _share = &share;
         Ok(Bytes::copy_from_slice(&text[start..text.len().min(start + CHUNK)]))
@@ -145,7 +158,7 @@ pub(super) async fn open_kept(api: &Api, log: &Selected) -> Result<LogCopy, Opti
         Some(lines) => only_member(chunks.boxed(), lines),
         None => chunks.boxed(),
     };
-    Ok(LogCopy { chunks, is_kept: true })
+    Ok(LogCopy { chunks, is_kept: true, stand_in })
 }
 
 fn only_member(chunks: Chunks, lines: MemberLines) -> Chunks {

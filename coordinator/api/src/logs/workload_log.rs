@@ -8,7 +8,7 @@ use protocol::ids::{AttemptNumber, WorkloadKey};
 use protocol::log_position::Positions;
 use tokio::time::{Instant, sleep};
 
-use super::attempt_log::{AttemptLog, shutting_down};
+use super::attempt_log::{AttemptLog, RECONNECT_PATIENCE, REOPEN_INTERVAL, shutting_down};
 use super::copies::Unreadable;
 use super::cursor::Cursor;
 use super::select::{LogRequest, Selected, check_has_logs, select};
@@ -19,11 +19,6 @@ use crate::workloads::no_workload;
 /// The first time between two looks at a workload without an open log. It doubles up to the longest.
 const FIRST_PAUSE: Duration = Duration::from_millis(25);
 const LONGEST_PAUSE: Duration = Duration::from_millis(400);
-/// The time after which the log of a live attempt is read again. A container that has ended may be restarted.
-const REOPEN_INTERVAL: Duration = Duration::from_secs(2);
-/// How long an agent may be disconnected before the log of its ended attempt is given up for a later one, in multiples of
-/// the API's time limit.
-const RECONNECT_PATIENCE: u32 = 6;
 const REPEATED: &str = "[this log was resumed, and has so many members that lines of some are repeated]\n";
 
 /// The reason why a response ends before its log.

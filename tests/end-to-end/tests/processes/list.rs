@@ -22,6 +22,7 @@ const STANDARD: Tests = &[
     ("transports::agent_survives_rolling_update_behind_load_balancers", transports::rolling_update),
     ("tenants::each_resource_has_a_share_for_one_user", tenants::each_resource_has_a_share),
     ("laptop::logs_resume_or_fail_when_a_coordinator_stops", laptop::logs::resume_or_fail),
+    ("laptop::long_log_outlasts_an_agent_restart", laptop::logs::outlast_an_agent_restart),
     ("laptop::tail_of_a_gigabyte_reads_only_its_end", laptop::logs::tail_of_a_gigabyte),
     ("laptop::logs_stay_within_their_limits", laptop::logs::stay_within_limits),
     ("manual::tutorial_works_as_written", manual::tutorial_works_as_written),

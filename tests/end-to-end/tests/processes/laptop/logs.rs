@@ -55,6 +55,31 @@ pub fn resume_or_fail(test_env: &TestEnvironment) -> anyhow::Result<TestResult> 
     Ok(TestResult::Passed)
 }
 
+/// The kept copy lacks the middle of these 40 MB.
+const SLOW_READER: &str = r#"
+submit --name big --wait -- seq -f '%0999.0f' 40000
+eventually prints main.log ls -R "$LOGS"
+tidewater logs big | { dd bs=1 count=1 status=none; touch begun; eventually test -e stopped; cat; } >big.log
+same "$(wc -l <big.log)" 40000
+seq -f '%0999.0f' 40000 | cmp - big.log
+"#;
+
+pub fn outlast_an_agent_restart(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
+    let mut federation = one_cluster(test_env, &[])?;
+    let logs = federation.data_dir(1).join("logs");
+    let laptop = Laptop::of(test_env, federation.api.places()).with("LOGS", logs.display());
+    let reader = laptop.start(SLOW_READER)?;
+    wait_for("the reader", TIMEOUT, || Ok(test_env.path("begun").exists().then_some(())))?;
+    federation.agent(0)?.terminate()?;
+    test_env.write("stopped", "")?;
+    // The reader uses up its buffers meanwhile.
+    std::thread::sleep(std::time::Duration::from_secs(3));
+    federation.start_agent(0)?;
+    laptop.finish(reader)?;
+    federation.stop()?;
+    Ok(TestResult::Passed)
+}
+
 /// The cost is counted in the bytes that the agent reads.
 const TAIL: &str = r#"
 submit --name huge -- sh -c 'yes "$(printf %0999d 7)" | head -c 1000000000; echo last; exec sleep 900'

@@ -35,9 +35,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use axum::body::HttpBody;
 use axum::extract::{DefaultBodyLimit, FromRequestParts, MatchedPath, Request, State};
 use axum::http::request::Parts;
-use axum::http::{Method, Uri};
+use axum::http::{HeaderValue, Method, Uri};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -382,7 +383,11 @@ async fn wrap_request(State(api): State<Api>, mut request: Request, next: Next) 
         // Clients repeat a request after status 503, and a command must not run twice.
         if is_upgrade { ApiError::Conflict(text) } else { ApiError::Unavailable(text) }.into_response()
     });
-    let response = if is_of_ray { Box::pin(ray::with_plain_error(response)).await } else { response };
+    let mut response = if is_of_ray { Box::pin(ray::with_plain_error(response)).await } else { response };
+    // nginx would hold back the first kilobytes of a followed log or a watch, which may take hours to fill.
+    if response.body().size_hint().exact().is_none() {
+        response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
+    }
     span.record("status", response.status().as_u16());
     span.in_scope(|| tracing::debug!("responded"));
     counted.end(api.metrics(), &response);

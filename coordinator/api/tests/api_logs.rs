@@ -127,6 +127,14 @@ async fn replica_that_stops_ends_no_log() {
 }
 
 #[tokio::test]
+async fn proxies_are_told_not_to_buffer_a_log() {
+    let gang = Gang::running().await;
+    gang.set_log(&["0 | a"], true);
+    let headers = gang.api.get("/logs/default/a").await.headers;
+    assert!(headers.contains(&("x-accel-buffering".into(), "no".into())), "{headers:?}");
+}
+
+#[tokio::test]
 async fn wrong_cursors_are_refused() {
     let gang = Gang::running().await;
     let refused =

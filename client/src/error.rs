@@ -88,12 +88,18 @@ impl ClientError {
     /// from the HTTP status.
     pub(crate) fn refused(server: &str, code: u16, body: &[u8], retried: bool) -> Self {
         let status = serde_json::from_slice::<Status>(&visible::in_json(body)).unwrap_or_else(|_| {
-            let text = visible::in_text(&String::from_utf8_lossy(body));
+            let body = String::from_utf8_lossy(body);
+            let text = visible::in_text(html_title(&body).unwrap_or(&body));
             let said: String = text.trim().chars().take(200).collect();
             let message = match (code, said.is_empty()) {
                 (404, _) => {
                     format!("the server at {server} does not know this request: is it a Tidewater coordinator?")
                 }
+                (413, _) => format!(
+                    "the server at {server} refused the request as too large: if it is behind an ingress, let that \
+                     accept bodies of {} MiB",
+                    protocol::api::MAX_LIST_BYTES >> 20
+                ),
                 (_, true) => format!("the server at {server} responded with status {code} and no message"),
                 (_, false) => format!("the server at {server} responded with status {code}: {said}"),
             };
@@ -104,5 +110,24 @@ impl ClientError {
             Status { api_version, kind, status: "Failure".into(), message, reason: String::new(), code }
         });
         ClientError::Refused { status: Box::new(status), retried }
+    }
+}
+
+/// Returns the title of an error page, such as that of a proxy.
+fn html_title(page: &str) -> Option<&str> {
+    let (_, rest) = page.split_once("<title>")?;
+    Some(rest.split_once("</title>")?.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn error_page_of_a_proxy_becomes_one_line() {
+        let page = b"<html>\r\n<head><title>502 Bad Gateway</title></head>\r\n<body></body></html>";
+        let message = |code| ClientError::refused("https://a", code, page, false).to_string();
+        assert!(message(502).ends_with("status 502: 502 Bad Gateway"), "{}", message(502));
+        assert!(message(413).contains("accept bodies of 8 MiB"), "{}", message(413));
     }
 }

@@ -21,7 +21,8 @@ const MACHINE_GONE: &str = "DeletingNode";
 /// The reasons of Karpenter's events about a machine that the cloud is going to stop, whatever anybody does.
 pub(super) const INTERRUPTIONS: [&str; 4] =
     ["SpotInterrupted", "CapacityReservationInstanceInterrupted", "InstanceStopping", "InstanceTerminating"];
-/// The reason of Karpenter's event about a machine that fails its health checks. Karpenter drains it, but it may stay on.
+/// The reason of Karpenter's event about a machine that fails its health checks or is due for maintenance. Karpenter
+/// drains it, but it may stay on.
 pub(super) const UNHEALTHY: &str = "InstanceUnhealthy";
 /// The time after which an interrupted or terminated machine is certainly off, in ms. The longest notice is two minutes.
 const RECLAIM_MS: u64 = 300_000;

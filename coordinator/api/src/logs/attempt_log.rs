@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use coordinator::handle::LogQuery;
-use futures_util::StreamExt;
 use protocol::log_position::{LogHints, LogScanner, NewLines, Piece, Positions};
 use tokio::time::{Instant, sleep};
 
@@ -90,7 +89,7 @@ impl AttemptLog {
                 }
                 continue;
             };
-            let new = match copy.chunks.next().await {
+            let new = match copy.next_chunk().await {
                 Some(Ok(chunk)) => self.lines.pass(&chunk),
                 Some(Err(failure)) => {
                     self.copy = None;
@@ -175,7 +174,7 @@ impl AttemptLog {
             opened => opened?,
         };
         let mut scanner = LogScanner::new(self.selected.is_merged);
-        while let Some(chunk) = copy.chunks.next().await {
+        while let Some(chunk) = copy.next_chunk().await {
             scanner.scan(&chunk.map_err(|failure| Unreadable::of_agent(&self.selected.query, failure))?, visit);
         }
         scanner.finish(visit);

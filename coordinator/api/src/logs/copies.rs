@@ -75,13 +75,20 @@ pub(super) type Chunks = BoxStream<'static, Result<Bytes, LogFailure>>;
 
 /// An open copy.
 pub(super) struct LogCopy {
-    pub chunks: Chunks,
+    chunks: Chunks,
     pub is_kept: bool,
     /// The text of a kept copy that stands in for an agent which is out of reach.
     stand_in: Option<Bytes>,
 }
 
 impl LogCopy {
+    /// Returns the next chunk, or `None` at the end. The call may be cancelled.
+    pub async fn next_chunk(&mut self) -> Option<Result<Bytes, LogFailure>> {
+        // A long log always has another chunk ready, and would keep all other requests from its thread.
+        tokio::task::yield_now().await;
+        self.chunks.next().await
+    }
+
     /// Returns true if this copy lacks lines that the agent may still have.
     pub fn may_be_shorter_than_agents(&self) -> bool {
         let Some(text) = &self.stand_in else { return false };

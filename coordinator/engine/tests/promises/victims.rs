@@ -157,3 +157,24 @@ fn cpu_and_gpu_jobs_stop_displacing_each_other() {
     world.assert_running("small", 1);
     assert_eq!(world.victims, victims, "{}", world.story());
 }
+
+/// The later job has its pool's reserved node, so it is served first, but the earlier job's earmark is closed to it.
+#[test]
+fn earmarks_come_to_rest_if_a_later_job_is_served_first() {
+    // A node has the mark of the lower UID.
+    for [earlier, later] in [["one", "other"], ["other", "one"]] {
+        let mut world = World::new(&["2xH100 1xcpu"], DELAY_MS, LAGS[0]);
+        [("a", ""), ("b", "gpu=5"), ("c", "gpu=8")].iter().for_each(|(name, text)| world.pool(name, text));
+        world.start_on(0, "protected", "pool=b w=1x8xH100");
+        world.start_on(1, "firm", &format!("pool=c w=1x8xH100 firm lasts={}", 20 * HOUR));
+        world.start_on(2, "stage", "pool=c w=1x1cpu runs=60000");
+        world.submit(earlier, &format!("pool=a w=1x1 lasts={} after=stage", 100 * HOUR));
+        world.submit(later, &format!("pool=a w=1x1 lasts={}", 100 * HOUR));
+        world.run(120_000);
+        for _ in 0..50 {
+            world.run(100);
+            assert!(world.memory.next_plan().is_some_and(|at| at.0 > world.now_ms + 1_000), "{}", world.story());
+        }
+        world.assert_running("protected", 1);
+    }
+}

@@ -63,10 +63,10 @@ impl<'a> Search<'_, 'a> {
                 && !self.cycle.pools[queued.pool].gives_way
                 && !self.cycle.has_backfills(request);
             let version = self.cycle.version();
-            let is_hopeless = is_comparable && self.surveys.is_hopeless(queued.class, version);
+            let is_hopeless = is_comparable && self.surveys.is_hopeless(queued, version);
             let found = if is_hopeless { None } else { self.find_room(queued, request, is_within, is_ripe) };
             if is_comparable && !is_hopeless && found.is_none() {
-                self.surveys.add_hopeless(queued.class, version);
+                self.surveys.add_hopeless(queued, version);
             }
             if let Some(set) = found.as_ref().filter(|set| set.protected_until().is_none()) {
                 self.cycle.pools[queued.pool].preempts |= !set.victims.is_empty();

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use super::cycle::Cycle;
 use super::earliest_start::ExpectedEnds;
 use super::occupants::Occupants;
+use super::order::Queued;
 use super::proposals::ProposedClaim;
 use super::step::Step;
 use super::survey::Survey;
@@ -43,8 +44,8 @@ pub(super) struct Surveys<'a> {
     pub(super) ends: ExpectedEnds<'a>,
     /// The nodes that the searches for victims have visited, weighted by their cost. A unit is about a microsecond.
     pub(super) work: usize,
-    /// The classes of one pool for which no victims were found, and the version of the cycle at that time.
-    hopeless: (usize, Vec<&'a EquivalenceClass>),
+    /// The gangs of one pool for which no victims were found, and the version of the cycle at that time.
+    hopeless: (usize, Vec<Queued<'a>>),
     /// The claims that the searches have made, in that order.
     pub(super) proposed: Vec<ProposedClaim>,
 }
@@ -79,23 +80,24 @@ impl<'a> Surveys<'a> {
     }
 
     /// Notes that a plain gang has no victims, at this version of the cycle.
-    pub(super) fn add_hopeless(&mut self, class: &'a EquivalenceClass, version: usize) {
-        let (as_of, classes) = &mut self.hopeless;
-        if std::mem::replace(as_of, version) != version || classes.first().is_some_and(|first| first.pool != class.pool)
-        {
-            classes.clear();
+    pub(super) fn add_hopeless(&mut self, gang: Queued<'a>, version: usize) {
+        let (as_of, gangs) = &mut self.hopeless;
+        if std::mem::replace(as_of, version) != version || gangs.first().is_some_and(|first| first.pool != gang.pool) {
+            gangs.clear();
         }
-        classes.push(class);
+        gangs.push(gang);
     }
 
     /// Returns true if a gang ahead of this one has found no victims, and differs only in needing less cpu or memory.
-    pub(super) fn is_hopeless(&self, class: &EquivalenceClass, version: usize) -> bool {
+    pub(super) fn is_hopeless(&self, Queued { class, position, .. }: Queued<'_>, version: usize) -> bool {
         let terms = |one: &EquivalenceClass| {
             (Arc::as_ptr(&one.family), one.main.1, one.preemptible, one.progress, one.has_lost_work)
         };
-        let (as_of, classes) = &self.hopeless;
+        let (as_of, gangs) = &self.hopeless;
+        // The holder of a reservation is served out of order, and the earmarks of the gangs ahead may be closed to it.
+        let mut ahead = gangs.iter().filter(|other| other.position < position).map(|other| other.class);
         *as_of == version
-            && classes.iter().any(|other| {
+            && ahead.any(|other| {
                 terms(other) == terms(class)
                     && other.main.0.fits_in(&class.main.0)
                     && (&other.pool, &other.tenant) == (&class.pool, &class.tenant)

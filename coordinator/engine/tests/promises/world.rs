@@ -23,6 +23,7 @@ const TICK_MS: u64 = 100;
 const IDLE_MS: u64 = 1_000;
 /// The time after a change in which [`World::run_long`] skips nothing.
 const SETTLING_MS: u64 = 8_000;
+const MOST_RESTLESS_PLANS: u32 = 20;
 /// The number of events that a failure shows.
 const STORY_LINES: usize = 400;
 
@@ -59,6 +60,8 @@ pub struct World {
     reviewer: Reviewer,
     lags: Lags,
     planned_ms: u64,
+    /// The plans in a row that have asked for another at once, although nothing had changed.
+    restless_plans: u32,
     /// The commands of the last plan, until they are applied.
     proposed: Option<Vec<Command>>,
     has_changed: bool,
@@ -113,6 +116,7 @@ impl World {
             reviewer: Reviewer::default(),
             lags,
             planned_ms: 0,
+            restless_plans: 0,
             proposed: None,
             has_changed: true,
             changed_ms: 0,
@@ -413,6 +417,9 @@ impl World {
         self.proposed = Some(bindings.chain(preemptions).chain(growths).collect());
         self.memory = plan.memory;
 
+        let is_restless = !self.has_changed && self.memory.next_plan() == Some(now.plus(1));
+        self.restless_plans = if is_restless { self.restless_plans + 1 } else { 0 };
+        assert!(self.restless_plans < MOST_RESTLESS_PLANS, "the planner does not come to rest\n{}", self.story());
         self.planned_ms = self.now_ms;
         self.has_changed = false;
     }

@@ -153,7 +153,8 @@ impl<'a> Cycle<'a> {
     /// Returns the decisions as a plan, and leaves the results that the next cycle reuses in `cache`.
     pub(super) fn finish(mut self, cache: &mut PlanCache) -> Plan {
         // From then on others may use the nodes again.
-        if let Some(at) = self.reservations.next_start().filter(|_| self.context.state.queue_length() > 1) {
+        let reopenings = [self.reservations.next_start(self.context.now), self.earmarks.next_expiry()];
+        if let Some(at) = reopenings.into_iter().flatten().min().filter(|_| self.context.state.queue_length() > 1) {
             self.plan_again_at(at);
         }
         let Decisions { placed, bindings, preemptions, growths, .. } = self.decisions;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use protocol::ids::{ClusterName, NodeName, Uid};
+use protocol::ids::{ClusterName, NodeName, Uid, UnixMs};
 
 use super::PlanContext;
 use super::request::PlacementRequest;
@@ -45,6 +45,11 @@ impl<'a> Earmarks<'a> {
         let nodes = self.by_node.entry(earmark.cluster.clone()).or_default();
         earmark.nodes.iter().for_each(|node| nodes.entry(node.clone()).or_default().push(gang));
         self.all.insert(gang.uid, earmark);
+    }
+
+    /// Returns when the first earmark is dropped, unless a search renews it.
+    pub(super) fn next_expiry(&self) -> Option<UnixMs> {
+        self.all.values().map(|earmark| earmark.until.plus(KEPT_MS)).min()
     }
 
     /// Returns all, with their gangs.

@@ -314,9 +314,9 @@ impl<'a> ActiveReservations<'a> {
         self.all.len() + self.earmarked.len()
     }
 
-    /// Returns when the first gang is expected to start.
-    pub(super) fn next_start(&self) -> Option<UnixMs> {
-        self.all.values().filter_map(ActiveReservation::stops_at).min()
+    /// Returns the next time at which a gang is expected to start.
+    pub(super) fn next_start(&self, now: UnixMs) -> Option<UnixMs> {
+        self.all.values().filter_map(ActiveReservation::stops_at).filter(|at| *at > now).min()
     }
 
     /// Returns true if `wider` allows reserved nodes that `access` does not.

@@ -29,6 +29,8 @@ use crate::policy::Name;
 pub const GRACE_MS: u64 = 10_000;
 /// A run ends after this many preemptions for each job of the trace, because its planner would go on for ever.
 const MOST_PREEMPTIONS: u64 = 20;
+/// A run fails if its planner asks for this many plans in a row without a pause. Virtual time would hardly advance.
+const MOST_IMMEDIATE_PLANS: u64 = 1_000;
 /// The limits of a plan. Nobody needs explanations here.
 const LIMITS: PlanLimits = PlanLimits { bindings: 256, explained: 0 };
 
@@ -71,11 +73,16 @@ pub(super) fn run(trace: &Trace, terms: Terms, mut tick: impl FnMut(u64)) -> Res
     let mut run = Run { accounts, state, capacity, memory, cache, now: 0, events, progress, terms };
     run.open()?;
     let mut arrivals = (0..trace.jobs.len()).peekable();
+    let mut immediate_plans = 0;
     loop {
         let arrival = arrivals.peek().map(|job| trace.jobs[*job].arrival_ms);
         let next = run.events.peek().map(|Reverse((at, _))| *at);
         let asked = run.memory.next_plan().map(|at| at.0);
         let Some(now) = [arrival, next, asked].into_iter().flatten().min() else { break };
+        immediate_plans = if asked == Some(run.now + 1) && arrival != asked { immediate_plans + 1 } else { 0 };
+        if immediate_plans > MOST_IMMEDIATE_PLANS {
+            return Err(run.accounts.violation("the planner does not come to rest"));
+        }
         run.now = now;
         run.accounts.advance_to(now);
         while let Some(Reverse((_, event))) = run.events.peek().copied().filter(|Reverse((at, _))| *at <= now) {

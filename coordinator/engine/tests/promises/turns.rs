@@ -3,6 +3,7 @@
 use engine::Phase;
 use engine::commands::Command;
 use engine::reasons::Explanation;
+use engine::state::KEPT_ATTEMPTS;
 
 use super::cases::DELAY_MS;
 use super::oracle::Trial;
@@ -185,4 +186,21 @@ fn short_half_life_does_not_prevent_turns() {
         world.run_long(9 * HOUR);
         world.assert_running("of-b", 1);
     }
+}
+
+#[test]
+fn many_short_attempts_do_not_shorten_a_turn() {
+    let mut world = World::new(&["1xH100"], DELAY_MS, LAGS[0]);
+    [("a", ""), ("b", ""), ("owners", "gpu=8")].iter().for_each(|(name, text)| world.pool(name, text));
+    world.submit("long", "pool=a w=1x8");
+    world.run_long(10 * HOUR);
+    for number in 0..=KEPT_ATTEMPTS {
+        world.submit(&format!("owner{number}"), "pool=owners w=1x8 runs=1000");
+        world.run_long(60_000);
+    }
+    world.submit("rival", "pool=b w=1x8");
+    world.run_long(19 * HOUR);
+    assert_eq!(world.victims, KEPT_ATTEMPTS + 1, "{}", world.story());
+    world.run_long(2 * HOUR);
+    world.assert_running("rival", 1);
 }

@@ -2,7 +2,8 @@
 
 use protocol::ids::UnixMs;
 
-use super::{Attempt, Workload};
+use super::attained_service::size_of_gang;
+use super::{Attempt, KEPT_ATTEMPTS, Workload};
 
 /// The shortest turn, in ms. Each change of turns loses work, and shorter ones make pools no more equal.
 pub const TURN_MS: u64 = 8 * 3_600_000;
@@ -12,7 +13,23 @@ const OVERRUN_MS: u64 = 3_000;
 impl Workload {
     /// Returns how long its ended attempts have run, in ms, if it has no checkpoints and so has to repeat all that.
     pub fn lost_ms(&self) -> u64 {
-        self.ended_runs_ms().filter(|_| self.spec.checkpoint_interval.is_none()).fold(0, u64::saturating_add)
+        if self.spec.checkpoint_interval.is_some() {
+            return 0;
+        }
+        let of_kept_attempts = self.ended_runs_ms().fold(0, u64::saturating_add);
+        if self.attempts.len() < KEPT_ATTEMPTS || self.changes_size() {
+            return of_kept_attempts;
+        }
+        // The records of earlier attempts are gone, but the attained service still includes their run times.
+        let size = size_of_gang(&self.spec.gang());
+        let of_all_attempts = self.served.saturating_mul(1000).checked_div(size).unwrap_or(0);
+        of_all_attempts.max(of_kept_attempts)
+    }
+
+    /// Returns true if its attained service says little about its run time.
+    fn changes_size(&self) -> bool {
+        self.spec.elastic().next().is_some()
+            || self.live_attempt().is_some_and(|live| live.resize.is_some() || !live.before_returns.is_empty())
     }
 
     /// Returns the part of its `expectedDuration` that the checkpoints of its ended attempts don't cover, in ms. If they

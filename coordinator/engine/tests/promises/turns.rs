@@ -7,7 +7,7 @@ use engine::state::KEPT_ATTEMPTS;
 
 use super::cases::DELAY_MS;
 use super::oracle::Trial;
-use super::world::{LAGS, World};
+use super::world::{LAGS, TWO_LANES, World};
 use crate::support::script;
 
 pub const HOUR: u64 = 3_600_000;
@@ -203,4 +203,29 @@ fn many_short_attempts_do_not_shorten_a_turn() {
     assert_eq!(world.victims, KEPT_ATTEMPTS + 1, "{}", world.story());
     world.run_long(2 * HOUR);
     world.assert_running("rival", 1);
+}
+
+#[test]
+fn backfill_within_its_entitlement_goes_before_borrowers() {
+    for lags in [LAGS[0], TWO_LANES] {
+        let mut world = World::new(&["2xH100"], DELAY_MS, lags);
+        for pool in ["a", "b"] {
+            world.pool(pool, "");
+            world.submit(&format!("of-{pool}"), &format!("pool={pool} w=2x8"));
+            world.run(1_000);
+        }
+        world.run_long(HOUR);
+        ["of-b", "of-a"].iter().for_each(|name| world.cancel(name));
+        world.run(20_000);
+        assert!(world.balance("b") > world.balance("a"));
+
+        world.start_on(0, "half", "pool=a w=1x4xH100");
+        world.start_on(1, "whole", "pool=b w=1x8xH100");
+        world.submit("first", "pool=a w=1x8");
+        world.submit("backfill", "pool=a w=1x4");
+        world.submit("borrower", "pool=b w=1x4");
+        world.run(60_000);
+        world.assert_running("backfill", 1);
+        assert_eq!(world.victims, 0, "{}", world.story());
+    }
 }

@@ -6,7 +6,8 @@
 //!    Then `serving` workloads get the members that they lack, within their pools' entitlements.
 //! 2. **Entitled work** (`rounds`), in the `order` of pools and queues. A gang within its pool's entitlement gets the
 //!    best cluster (`candidates`). If none has room, it gets a claim where attempts are ending or can be preempted
-//!    (`search`). Failing that, the first such gang of each pool gets nodes reserved (`reserve`).
+//!    (`search`). Failing that, the first such gang of each pool gets nodes reserved (`reserve`). Later gangs of its pool
+//!    then backfill its quota.
 //! 3. **Borrowing** (`rounds`): whatever still fits starts, beyond entitlements, and on reserved nodes if it can
 //!    finish or save there. Pools that are behind (`balances`) go first.
 //! 4. Such pools get `turns` for gangs beyond their entitlements, small workloads make way for gangs that need whole

@@ -124,6 +124,7 @@ fn full_pass<'a>(cycle: &mut Cycle<'a>, capacity: &'a Capacity, surveys: &mut Su
     serve_claims(cycle, capacity, Some(surveys));
     let mut rounds = Rounds { cycle, surveys };
     rounds.serve_entitled();
+    rounds.backfill_quotas();
     rounds.lend_idle_capacity();
     if !cycle.is_cut_short() && cycle.focus.is_none() && surveys.covers_all() {
         Turns { cycle }.give_turns(surveys);

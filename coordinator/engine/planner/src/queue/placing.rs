@@ -1,4 +1,4 @@
-//! The two rounds of a plan that only places. They have the order of the full pass (`rounds`), but start from the free
+//! The rounds of a plan that only places. They have the order of the full pass (`rounds`), but start from the free
 //! capacity: only the buckets of the `need_index` that may fit are visited, and only until one of their classes shows
 //! that none fits. No class is parked, so nothing has to wake one up.
 
@@ -26,6 +26,7 @@ const FEW_BUCKETS: usize = 8;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Round {
     Entitled,
+    QuotaBackfill,
     Borrowing,
 }
 
@@ -54,6 +55,9 @@ impl<'p, 'a> Placing<'p, 'a> {
         self.serve_holders(first);
         self.round(Round::Entitled);
         self.serve_holders(outranked);
+        if self.cycle.pools.iter().any(|pool| pool.has_quota_backfill) {
+            self.round(Round::QuotaBackfill);
+        }
         self.round(Round::Borrowing);
     }
 
@@ -149,7 +153,8 @@ impl<'p, 'a> Placing<'p, 'a> {
             if u64::from(*members) > most_members || self.cycle.is_cut_short() {
                 break;
             }
-            let first = self.cycle.pool_index(&shared.pool).zip(bucket.first());
+            let takes_part = |pool: &usize| round != Round::QuotaBackfill || self.cycle.pools[*pool].has_quota_backfill;
+            let first = self.cycle.pool_index(&shared.pool).filter(takes_part).zip(bucket.first());
             let Some(first) = first.and_then(|(pool, head)| self.cycle.queued_at(pool, head)) else { continue };
             if most_members == u64::MAX && family.len() > FEW_BUCKETS {
                 let version = self.cycle.version();
@@ -172,6 +177,7 @@ impl<'p, 'a> Placing<'p, 'a> {
         let has_quota = match round {
             _ if self.firsts.holds_back(self.cycle, queued) || protocol::planted::is("miss-fitting-workloads") => false,
             Round::Entitled => self.cycle.may_be_within(queued),
+            Round::QuotaBackfill => !pool.preempts && self.cycle.may_be_within(queued),
             Round::Borrowing => !pool.preempts && class.total.gpu_milli < pool.denied_gpus,
         };
         has_quota && self.cycle.may_fit_on_open_nodes(queued, &each)
@@ -187,30 +193,34 @@ impl<'p, 'a> Placing<'p, 'a> {
         gang[main].each = least;
         let admission = match round {
             Round::Entitled => request.admission,
-            Round::Borrowing => request.admission.borrowing(),
+            Round::QuotaBackfill | Round::Borrowing => request.admission.borrowing(),
         };
         let smaller = PlacementRequest { needs: needs(&gang), gang: gang.into(), is_typical: false, ..request };
-        self.cycle.find_place(&smaller, admission).is_ok()
+        self.cycle
+            .find_place(&smaller, admission)
+            .inspect_err(|miss| self.cycle.note_miss(queued.pool, &smaller, miss))
+            .is_ok()
     }
 
     fn visit(&mut self, queued: Queued<'a>, round: Round) -> Next {
         if queued.class.preemptible == Preemptible::No {
             self.firsts.keep_guarantee_before(self.cycle, queued);
         }
-        self.firsts.name_first(self.cycle, queued, round == Round::Borrowing);
+        self.firsts.name_first(self.cycle, queued, round != Round::Entitled);
         if self.firsts.holds_back(self.cycle, queued) { Next::OtherClass } else { self.place(queued, round) }
     }
 
     fn place(&mut self, queued: Queued<'a>, round: Round) -> Next {
-        self.cycle.with_request(queued, |cycle, request| {
-            if round == Round::Borrowing {
-                return cycle.lend(queued, request);
+        self.cycle.with_request(queued, |cycle, request| match round {
+            Round::Entitled => {
+                if cycle.place_entitled(queued.pool, request).is_ok() {
+                    return Next::SameClass;
+                }
+                cycle.may_fit_now(queued, true);
+                Next::OtherClass
             }
-            if cycle.place(request, cycle.entitled_admission(queued.pool, request)).is_ok() {
-                return Next::SameClass;
-            }
-            cycle.may_fit_now(queued, true);
-            Next::OtherClass
+            Round::QuotaBackfill => cycle.backfill_quota(queued, request),
+            Round::Borrowing => cycle.lend(queued, request),
         })
     }
 }

@@ -13,7 +13,9 @@ use super::order::{Next, Queued};
 use super::request::PlacementRequest;
 use super::room::View;
 use crate::quota::admission::{AdmissionRequest, ReservedQuota};
+use crate::quota::ledger::NOTHING;
 use crate::state::planner_memory::PlannerMemory;
+use crate::state::reasons::Shortfall;
 use crate::state::usage::needs;
 use crate::state::{EquivalenceClass, PoolClasses, QueueEntry, QueueKey, Tenant, Workload};
 
@@ -40,7 +42,9 @@ pub(super) struct PoolProgress<'a> {
     pub(super) earmarked: Amounts,
     /// The fewest GPUs that its entitlement did not hold beside the gangs ahead.
     pub(super) excessive_gpus: u64,
-    /// Whether one of its gangs needs no victims, because it can borrow in the second round.
+    /// Whether a gang fits its entitlement, but only as a backfill of the quota that is reserved for its first gang.
+    pub(super) has_quota_backfill: bool,
+    /// Whether one of its gangs needs no victims, because it can start in a later round.
     pub(super) can_borrow: bool,
     /// The fewest GPUs that it was not allowed to borrow.
     pub(super) denied_gpus: u64,
@@ -68,6 +72,7 @@ impl<'a> PoolProgress<'a> {
             wants_more: false,
             earmarked: Amounts::default(),
             excessive_gpus: u64::MAX,
+            has_quota_backfill: false,
             can_borrow: false,
             denied_gpus: u64::MAX,
             preempts: false,
@@ -206,11 +211,29 @@ impl<'a> Cycle<'a> {
         class.total.gpu_milli <= unused || self.pools[pool].has_unused_models
     }
 
-    /// Returns the terms on which a gang asks for its pool's entitlement. The pool's backfills for this gang go on as
-    /// borrowers if the gang fits without their nodes.
-    pub(super) fn entitled_admission(&self, pool: usize, request: &PlacementRequest<'a>) -> AdmissionRequest {
+    /// Binds a gang within its pool's entitlement. The pool's backfills for this gang go on as borrowers if the gang
+    /// fits without their nodes.
+    pub(super) fn place_entitled(&mut self, pool: usize, request: &PlacementRequest<'a>) -> Result<(), Miss> {
         let borrows = self.has_backfills(request) && !self.pools[pool].preempts && self.is_owed(request);
-        AdmissionRequest { borrows, ..request.admission }
+        self.place(request, AdmissionRequest { borrows, ..request.admission })
+            .inspect_err(|miss| self.note_miss(pool, request, miss))
+    }
+
+    /// Lets a pool take part in the round of quota backfills if a request lacks only reserved quota.
+    pub(super) fn note_miss(&mut self, pool: usize, request: &PlacementRequest<'a>, miss: &Miss) {
+        if matches!(miss, Miss::Quota(Shortfall { kept: 1.., .. })) && self.is_quota_backfill(request) {
+            self.pools[pool].has_quota_backfill = true;
+        }
+    }
+
+    fn is_quota_backfill(&self, request: &PlacementRequest<'a>) -> bool {
+        request.admission.may_backfill() && self.ledger.is_entitled_to(&request.class.pool, &request.needs, &NOTHING)
+    }
+
+    /// Binds a gang on the quota that is reserved for its pool's first gang. That has to happen before other pools
+    /// borrow the capacity, or the gang would preempt their workloads as soon as those had started.
+    pub(super) fn backfill_quota(&mut self, queued: Queued<'a>, request: &PlacementRequest<'a>) -> Next {
+        if self.is_quota_backfill(request) { self.lend(queued, request) } else { Next::OtherClass }
     }
 
     /// Binds a gang whatever its pool is entitled to.

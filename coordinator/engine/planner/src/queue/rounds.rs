@@ -1,4 +1,5 @@
-//! The two rounds of a full pass: work within its entitlement, then whatever can borrow the rest. They visit every class.
+//! The rounds of a full pass: work within its entitlement, backfills of reserved quota, then whatever can borrow the rest.
+//! They visit every class.
 
 use std::rc::Rc;
 
@@ -58,6 +59,20 @@ impl<'a> Rounds<'_, 'a> {
         );
     }
 
+    /// Places the gangs that fit their pools' entitlements until the first gangs of those pools can start.
+    pub(super) fn backfill_quotas(&mut self) {
+        self.round(
+            None,
+            |pool| pool.has_quota_backfill && !pool.preempts,
+            |step, queued| {
+                if !step.cycle.may_be_within(queued) || !step.cycle.may_fit_now(queued, false) {
+                    return Next::OtherClass;
+                }
+                step.with_request(queued, |step, request| step.cycle.backfill_quota(queued, request))
+            },
+        );
+    }
+
     /// Places the gangs that fit into the remaining capacity, whatever their pools are entitled to.
     pub(super) fn lend_idle_capacity(&mut self) {
         self.round(
@@ -80,7 +95,7 @@ impl<'a> Rounds<'_, 'a> {
         takes_part: fn(&PoolProgress<'_>) -> bool,
         visit: impl Fn(&mut Self, Queued<'a>) -> Next,
     ) {
-        if self.cycle.placer.targets.is_empty() {
+        if self.cycle.placer.targets.is_empty() || !self.cycle.pools.iter().any(takes_part) {
             return;
         }
         let mut queues = PoolQueues::new(
@@ -153,8 +168,7 @@ impl<'a> Rounds<'_, 'a> {
         }
         self.with_request(queued, |step, request| {
             if may_fit {
-                let admission = step.cycle.entitled_admission(queued.pool, request);
-                match step.cycle.place(request, admission) {
+                match step.cycle.place_entitled(queued.pool, request) {
                     Ok(()) => return Next::SameClass,
                     Err(Miss::Room { other_models: false }) => step.mark_contended(queued),
                     Err(miss) => {

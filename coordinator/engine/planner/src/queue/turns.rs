@@ -1,6 +1,6 @@
 //! Turns. A gang beyond its pool's entitlement would never start while all other pools use theirs. So the first gang of
 //! a pool that is behind may replace workloads of pools that are ahead of it, beyond their reservations, once these
-//! have had their own turns (`state::turns`).
+//! have had their own turns (`state::turns`). If that gang finds no victims, the next smaller one is tried.
 //!
 //! Balances change slowly, so turns are decided at fixed times, and when the victims of an earmark are due.
 
@@ -26,6 +26,7 @@ use super::victims::{Scope, VictimSet};
 use crate::commands::PreemptionBasis;
 use crate::level::Level;
 use crate::quota::ledger::NOTHING;
+use crate::state::attained_service::size_of_gang;
 use crate::state::balances::{Balances, HALF_LIFE};
 use crate::state::recently_ended::SETTLING_MS;
 use crate::state::turns::TURN_MS;
@@ -43,12 +44,12 @@ const SERVED_LEAD_MS: u64 = 3 * TURN_MS;
 const MAX_TURN_MS: u64 = 3 * TURN_MS;
 /// How many classes of a queue are considered.
 const FIRST_CLASSES: usize = 16;
-/// The most gangs that get a search at one decision: those of the pools that are furthest behind.
+/// The most pools that get searches at one decision: those that are furthest behind.
 const SEARCHES: usize = 16;
 /// The most decisions that an explanation looks ahead: about a week.
 const EXPLAINED_DECISIONS: u64 = 1_024;
 
-/// The first gang of a pool, and what it lacks.
+/// A gang that a turn could help, and what it lacks.
 struct Applicant<'a> {
     gang: &'a QueueEntry,
     resource: Resource,
@@ -78,8 +79,11 @@ impl<'a> Turns<'_, 'a> {
                     // The frame that shows the free nodes may follow the report of the end.
                     let is_recent = |attempt: &&Attempt| attempt.ended_at.is_some_and(|at| at.plus(SETTLING_MS) > now);
                     let recent = gang.and_then(|gang| gang.attempts.last()).filter(is_recent);
-                    self.pass_on(pool, Span(until.0 - now.0), recent.zip(surveys.as_deref_mut())).is_none()
-                        && recent.is_some()
+                    let applicants = self.cycle.pool_index(pool).into_iter().flat_map(|pool| self.applicants(pool));
+                    let is_passed_on = Vec::from_iter(applicants).iter().any(|applicant| {
+                        self.pass_on(applicant, Span(until.0 - now.0), recent.zip(surveys.as_deref_mut())).is_some()
+                    });
+                    !is_passed_on && recent.is_some()
                 }
             };
             if stays {
@@ -89,10 +93,15 @@ impl<'a> Turns<'_, 'a> {
     }
 
     /// `recent` is the attempt that had the turn. A full pass claims its nodes before a frame shows them as free.
-    fn pass_on(&mut self, pool: &PoolName, rest: Span, recent: Option<(&Attempt, &mut Surveys<'a>)>) -> Option<()> {
-        let applicant = self.applicant(self.cycle.pool_index(pool)?)?;
-        (self.can_pay(&self.cycle.balances, &applicant) && !self.cycle.is_cut_short()).then_some(())?;
-        let access = self.access_of_turn(pool, &self.spared_pools(&applicant, &self.cycle.balances));
+    fn pass_on(
+        &mut self,
+        applicant: &Applicant<'a>,
+        rest: Span,
+        recent: Option<(&Attempt, &mut Surveys<'a>)>,
+    ) -> Option<()> {
+        let pool = &applicant.gang.class.pool;
+        (self.can_pay(&self.cycle.balances, applicant) && !self.cycle.is_cut_short()).then_some(())?;
+        let access = self.access_of_turn(pool, &self.spared_pools(applicant, &self.cycle.balances));
         let request = self.cycle.request(applicant.gang).ok()?;
         let request = PlacementRequest { access: access.clone(), backfill_access: access, ..request };
         self.avoiding(&request, |step| {
@@ -124,41 +133,56 @@ impl<'a> Turns<'_, 'a> {
         if is_due {
             self.cycle.next.local.turns_decided_at = Some(now);
             earmarked.iter().for_each(|(gang, _)| self.cycle.drop_earmark(*gang));
-            let mut applicants: Vec<_> = (0..self.cycle.pools.len()).filter_map(|pool| self.applicant(pool)).collect();
-            applicants.retain(|applicant| self.can_pay(&self.cycle.balances, applicant));
-            applicants.sort_by_cached_key(|applicant| Reverse(self.behind_ms(&self.cycle.balances, applicant)));
-            applicants.iter().take(SEARCHES).for_each(|applicant| self.give_turn(applicant, surveys));
+            let pools = (0..self.cycle.pools.len()).map(|pool| Vec::from_iter(self.applicants(pool)));
+            // Smaller gangs must not spend the balance that the first one is saving.
+            let can_pay = |first: &Applicant<'_>| self.can_pay(&self.cycle.balances, first);
+            let mut pools = Vec::from_iter(pools.filter(|applicants| applicants.first().is_some_and(can_pay)));
+            pools.sort_by_cached_key(|applicants| Reverse(self.behind_ms(&self.cycle.balances, &applicants[0])));
+            for applicants in pools.iter().take(SEARCHES) {
+                for applicant in applicants {
+                    if self.give_turn(applicant, surveys) {
+                        break;
+                    }
+                }
+            }
         }
         let earmarks = self.cycle.earmarks.all.values().filter(|earmark| earmark.is_turn);
         let victims_due = earmarks.map(|earmark| earmark.until).min();
-        let may_be_due = (0..self.cycle.pools.len()).any(|pool| self.applicant(pool).is_some());
+        let may_be_due = (0..self.cycle.pools.len()).any(|pool| self.applicants(pool).next().is_some());
         if let Some(at) = victims_due.into_iter().chain(may_be_due.then(|| next_decision(now))).min() {
             self.cycle.plan_again_at(at);
         }
     }
 
-    /// Returns the first gang of a pool that a turn could help, unless one before it needs none.
-    fn applicant(&self, pool: usize) -> Option<Applicant<'a>> {
+    /// Returns the first gang of a pool that a turn could help, and then ever smaller ones, up to a gang that needs none.
+    fn applicants(&self, pool: usize) -> impl Iterator<Item = Applicant<'a>> {
         let PlanContext { state, now } = self.cycle.context;
         let name = self.cycle.pools[pool].name;
-        for (position, class) in self.cycle.pools[pool].classes.heads.iter().take(FIRST_CLASSES) {
-            let gang = state.queue_entry(name, *position)?;
-            let is_ready =
-                !gang.dependent && gang.not_before <= Some(now) && !self.cycle.decisions.placed.contains(&gang.uid);
-            if !is_ready || class.preemptible == Preemptible::No || self.cycle.usage.queued.is_unplaceable(class) {
-                continue;
+        let mut heads = self.cycle.pools[pool].classes.heads.iter().take(FIRST_CLASSES);
+        let mut smallest = u64::MAX;
+        std::iter::from_fn(move || {
+            for (position, class) in &mut heads {
+                let gang = state.queue_entry(name, *position)?;
+                let is_ready =
+                    !gang.dependent && gang.not_before <= Some(now) && !self.cycle.decisions.placed.contains(&gang.uid);
+                if !is_ready || class.preemptible == Preemptible::No || self.cycle.usage.queued.is_unplaceable(class) {
+                    continue;
+                }
+                let needs = needs(&class.gang);
+                if self.cycle.claims.of(gang.uid).is_some() || self.cycle.ledger.is_entitled_to(name, &needs, &NOTHING)
+                {
+                    return None;
+                }
+                if size_of_gang(&class.gang) < smallest
+                    && let Some((resource, lacking)) = lacking(self.cycle, name, &needs)
+                    && self.fits_beside_reservations(name, &needs)
+                {
+                    smallest = size_of_gang(&class.gang);
+                    return Some(Applicant { gang, resource, lacking });
+                }
             }
-            let needs = needs(&class.gang);
-            if self.cycle.claims.of(gang.uid).is_some() || self.cycle.ledger.is_entitled_to(name, &needs, &NOTHING) {
-                return None;
-            }
-            if let Some((resource, lacking)) = lacking(self.cycle, name, &needs)
-                && self.fits_beside_reservations(name, &needs)
-            {
-                return Some(Applicant { gang, resource, lacking });
-            }
-        }
-        None
+            None
+        })
     }
 
     /// Returns false if the reservations of other pools leave a gang too little of the fleet, or of a limit. Whatever
@@ -204,15 +228,18 @@ impl<'a> Turns<'_, 'a> {
         behind_ms(balances, &self.cycle.ledger, &applicant.gang.class.pool, &applicant.resource)
     }
 
-    fn give_turn(&mut self, applicant: &Applicant<'a>, surveys: &mut Surveys<'a>) {
-        let Ok(request) = self.cycle.request(applicant.gang) else { return };
+    /// Returns true if the gang has got a claim or an earmark.
+    fn give_turn(&mut self, applicant: &Applicant<'a>, surveys: &mut Surveys<'a>) -> bool {
+        let Ok(request) = self.cycle.request(applicant.gang) else { return false };
         let balances = Rc::clone(&self.cycle.balances);
         let found = self.victims_of_turn(&request, applicant, &balances, surveys);
         let mut search = Search::new(self.cycle, surveys);
+        let has_victims = found.is_some();
         match found {
             Some(set) if set.protected_until().is_none() => search.claim(&request, &set, 0, None),
             found => search.earmark(request.workload, found),
         }
+        has_victims
     }
 
     /// Returns the pools that are not far enough ahead of an applicant's pool to lose anything for its turn.
@@ -264,7 +291,7 @@ impl<'a> Turns<'_, 'a> {
             return earmark.is_turn.then_some(earmark.until);
         }
         let pool = self.cycle.pool_index(&gang.class.pool).filter(|_| state.level >= Level(8))?;
-        let applicant = self.applicant(pool).filter(|applicant| applicant.gang.uid == gang.uid)?;
+        let applicant = self.applicants(pool).next().filter(|applicant| applicant.gang.uid == gang.uid)?;
         let request = self.cycle.request(gang).ok()?;
         let balances = self.cycle.next_balances();
         let time = |decision: u64| next_decision(now).plus(decision * INTERVAL_MS);

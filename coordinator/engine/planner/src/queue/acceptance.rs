@@ -306,6 +306,7 @@ impl<'p, 'a> Acceptance<'p, 'a> {
         let claim = &proposal.claims[0];
         let is_waiting = |gang: &&Workload| {
             gang.phase == Phase::Queued
+                && !gang.spec.hold
                 && !self.cycle.decisions.placed.contains(&gang.uid)
                 && self.cycle.claims.of(gang.uid).is_none()
         };

@@ -1,6 +1,8 @@
 //! Decides quickly whether a search for victims could help a blocked gang, and from when on. On a full fleet it
 //! can't for nearly all of them.
 
+use std::cell::LazyCell;
+
 use protocol::ids::UnixMs;
 use protocol::pool::{Resource, WithinPool};
 
@@ -95,7 +97,7 @@ impl<'a> Search<'_, 'a> {
                 .values()
                 .any(|target| target.initially_free().of(&model) > 0 && !request.permits(target))
         };
-        let rights = Rights::new(state, &self.cycle.ledger, request.workload, false, now);
+        let rights = LazyCell::new(|| Rights::new(state, &self.cycle.ledger, request.workload, false, now));
         let mut pools = self.surveys.all.values().flat_map(|survey| &survey.candidates.pools);
         self.reserved_model(request.class).is_some_and(is_idle_elsewhere)
             || (state.level >= Level(8)

@@ -197,3 +197,18 @@ fn small_non_preemptible_job_causes_no_walk_of_its_queue() {
     };
     assert_eq!(work(500), work(50));
 }
+
+#[test]
+fn healthy_nodes_are_visited_only_when_they_change() {
+    let mut leader = Leader::of_idle_fleet(&[]);
+    let mut nodes =
+        Vec::from_iter((0..50).map(|row| node(&format!("n{row}"), Some("H100"), resources(row + 1, 512, 8))));
+    nodes[49].sick = 8;
+    leader.world.fleet.set("eu-1", nodes.clone());
+    leader.submit("large", Job { cpu_milli: 50_000, ..Job::of("default") });
+    assert_eq!(leader.plan(None).bindings, []);
+    assert_eq!(leader.plan(None).work.nodes, 0);
+    nodes[49].sick = 0;
+    leader.world.fleet.set("eu-1", nodes);
+    assert_eq!(leader.plan(None).bindings.len(), 1);
+}

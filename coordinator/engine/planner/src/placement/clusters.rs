@@ -20,7 +20,7 @@ use super::free_capacity::{FreeCapacity, SkuId};
 use super::free_resources::FreeResources;
 use super::model_demand::ModelDemand;
 use super::models::ClusterModels;
-use super::plan_cache::{CachedCluster, ClusterSummary, InFlight, NodeRows, PlanCache, unassigned};
+use super::plan_cache::{CachedCluster, ClusterSummary, HealthVersion, InFlight, NodeRows, PlanCache, unassigned};
 use super::profiles::NodeProfiles;
 use super::topology::{NamedLevels, NetworkLevels};
 use super::waste::{NodeWaste, Waste, WasteModel};
@@ -198,6 +198,11 @@ impl<'a> TargetCluster<'a> {
     pub(crate) fn healthy(&mut self) -> &mut FreeCapacity {
         let nodes = self.nodes();
         self.summary.healthy(nodes)
+    }
+
+    /// Returns the version of [`Self::healthy`].
+    pub(crate) fn health_version(&self) -> &HealthVersion {
+        &self.summary.health_version
     }
 
     /// Returns a gang with the models, node profiles and filters of this cluster. `owner` is its workload, if it has

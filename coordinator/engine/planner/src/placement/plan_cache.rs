@@ -68,6 +68,16 @@ pub(crate) type NodeRows = BTreeMap<NodeName, u32>;
 /// The members in flight by node: what each needs, and how many there are.
 pub(super) type InFlight = BTreeMap<NodeName, Vec<(Resources, u64)>>;
 
+/// Identifies what a cluster's nodes have free once every attempt has ended. Only clones are equal.
+#[derive(Debug, Clone, Default, Eq)]
+pub(crate) struct HealthVersion(Arc<()>);
+
+impl PartialEq for HealthVersion {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
 /// Results that follow from a cluster's nodes, whether it accepts members, and what is in flight,
 /// apart from its free capacity.
 #[derive(Debug, Clone)]
@@ -84,6 +94,7 @@ pub(super) struct ClusterSummary {
     free_or_used: OnceLock<Amounts>,
     empty: Option<FreeCapacity>,
     healthy: Option<FreeCapacity>,
+    pub(super) health_version: HealthVersion,
     rows: Option<Arc<NodeRows>>,
     all_rows: OnceLock<NodeRows>,
 }
@@ -107,6 +118,7 @@ impl ClusterSummary {
                 free_or_used,
                 empty,
                 healthy,
+                health_version: HealthVersion::default(),
                 rows,
                 all_rows: OnceLock::new(),
             },
@@ -147,7 +159,11 @@ impl ClusterSummary {
                 empty.replace(row, Some(FreeResources::of_empty(node)), activity(node));
             }
             if let Some(healthy) = &mut summary.healthy {
+                let before = healthy.on_node(row).clone();
                 healthy.replace(row, free_after_attempts(node).filter(|_| is_open), activity(node));
+                if *healthy.on_node(row) != before {
+                    summary.health_version = HealthVersion::default();
+                }
             }
         }
         if !changed.is_empty() {

@@ -13,7 +13,7 @@ use protocol::workload::{GroupNeed, Preemptible};
 
 use super::need_index::{Multiset, NeedIndex, change_entry};
 use super::occupants::changes;
-use super::room::{Room, Rooms, View};
+use super::room::{KeptRoom, Room, Rooms};
 use crate::placement::clusters::TargetClusters;
 use crate::quota::admission::could_ever_admit;
 use crate::quota::reclaim::is_gpu;
@@ -37,10 +37,10 @@ pub(crate) struct QueuedDemand {
     pub(super) index: Option<NeedIndex>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct FamilyClasses {
     /// The room on healthy nodes by which the classes were judged.
-    room: Room,
+    healthy: KeptRoom,
     by_head: BTreeMap<QueueKey, CountedClass>,
 }
 
@@ -162,31 +162,36 @@ impl QueuedDemand {
         let (mut added, mut visited) = self.remove_changed(state);
         let judged_by = judges.then_some(state.pools.version);
         let pools_differ = std::mem::replace(&mut self.judged_by, judged_by) != judged_by;
-        let mut room_of = |counted: &CountedClass| match judges {
-            true => rooms.of((&counted.class, counted.head), targets, View::Healthy, 0).clone(),
-            false => Room::default(),
+        let mut room_of = |counted: &CountedClass, earlier: &KeptRoom| match judges {
+            true => rooms.renew((&counted.class, counted.head), targets, earlier),
+            false => KeptRoom::default(),
         };
         let mut misjudged = vec![];
         for family in self.families.values_mut() {
-            let room = family.by_head.values().next().map(&mut room_of).unwrap_or_default();
-            if pools_differ || room != family.room {
+            let Some(first) = family.by_head.values().next() else { continue };
+            let healthy = room_of(first, &family.healthy);
+            if pools_differ || healthy.room != family.healthy.room {
                 visited += family.by_head.len() as u64;
                 let differs = |CountedClass { class, .. }: &&CountedClass| {
-                    self.unplaceable.contains(class) != (judges && !is_placeable(state, &room, class))
+                    self.unplaceable.contains(class) != (judges && !is_placeable(state, &healthy.room, class))
                 };
                 misjudged.extend(family.by_head.values().filter(differs).cloned());
-                family.room = room;
             }
+            family.healthy = healthy;
         }
         misjudged.iter().for_each(|counted| self.remove(counted));
         added.extend(misjudged);
         for counted in added {
-            let new = || FamilyClasses { room: room_of(&counted), by_head: BTreeMap::new() };
-            let family = self.families.entry(Arc::clone(&counted.class.family)).or_insert_with(new);
-            let is_placeable = !judges || is_placeable(state, &family.room, &counted.class);
+            let family = self.families.entry(Arc::clone(&counted.class.family)).or_default();
+            if family.by_head.is_empty() {
+                family.healthy = room_of(&counted, &family.healthy);
+            }
+            let is_placeable = !judges || is_placeable(state, &family.healthy.room, &counted.class);
             family.by_head.insert(counted.head, counted.clone());
             self.count(&counted, is_placeable, true);
         }
+        // Not sooner, so that a family keeps its room even if all its classes have changed.
+        self.families.retain(|_, family| !family.by_head.is_empty());
         self.pools.retain(|pool, _| self.seen.contains_key(pool));
         if cfg!(debug_assertions) && !is_first && self.seen.values().map(OrdMap::len).sum::<usize>() <= VERIFIED_CLASSES
         {
@@ -222,9 +227,6 @@ impl QueuedDemand {
     fn remove(&mut self, counted: &CountedClass) {
         if let Some(family) = self.families.get_mut(&counted.class.family) {
             family.by_head.remove(&counted.head);
-            if family.by_head.is_empty() {
-                self.families.remove(&counted.class.family);
-            }
         }
         self.count(counted, !self.is_unplaceable(&counted.class), false);
     }

@@ -2,12 +2,15 @@
 //! classes, and then rejects a gang in a few comparisons. Only the gang's main group counts, and pod
 //! rules are ignored. A gang that requires a network domain has a bound for each.
 
+mod kept;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use protocol::resources::Resources;
 use protocol::workload::Spread;
 
+pub(super) use self::kept::KeptRoom;
 use super::fleet_usage::is_usable;
 use super::survey::Survey;
 use crate::placement::clusters::{ModelOrder, TargetClusters};
@@ -114,9 +117,9 @@ impl Area {
     }
 }
 
-/// The room for one family in one view.
+/// The room for one family in one view, in the order of the clusters.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Room(Vec<Area>);
+pub(super) struct Room(Vec<Arc<Area>>);
 
 impl Room {
     /// Returns the indices of the clusters that may hold a gang. One may be repeated.
@@ -146,13 +149,19 @@ impl Room {
     /// Returns the room without the nodes of the closed reservations.
     pub(super) fn without(&self, mut is_closed: impl FnMut(ReservationId) -> bool) -> Self {
         let mut open = self.clone();
-        open.0.iter_mut().for_each(|area| area.nodes.retain(|nodes| !nodes.reserved_for.is_some_and(&mut is_closed)));
+        for area in open.0.iter_mut().filter(|area| area.has_reserved_nodes) {
+            Arc::make_mut(area).nodes.retain(|nodes| !nodes.reserved_for.is_some_and(&mut is_closed));
+        }
         open
     }
 
     /// Returns the size of the largest group that may fit.
     pub(super) fn most_members(&self) -> u64 {
         self.0.iter().map(|area| area.members).max().unwrap_or(0)
+    }
+
+    fn distinct_nodes(&self) -> u64 {
+        self.0.iter().map(|area| area.nodes.len() as u64).sum()
     }
 
     fn add_cluster(&mut self, cluster: usize, shape: &GroupShape, capacity: &FreeCapacity, matched: &mut u64) {
@@ -171,7 +180,7 @@ impl Room {
                 }
                 area.add(&shape.each, class.free(), class.reserved_for(), nodes);
             }
-            self.0.extend((area.members > 0).then_some(area));
+            self.0.extend((area.members > 0).then(|| Arc::new(area)));
         };
         match shape.each.gpu_milli {
             0 => add(&mut capacity.classes()),
@@ -203,7 +212,7 @@ impl Room {
             if let Some((size, _)) = topology.segment() {
                 area.members = within.values().map(|members| members / size * size).fold(0, u64::saturating_add);
             }
-            self.0.extend((area.members > 0).then_some(area));
+            self.0.extend((area.members > 0).then(|| Arc::new(area)));
         }
     }
 }
@@ -213,6 +222,12 @@ struct FamilyRooms {
     shapes: Vec<(usize, GroupShape)>,
     /// By view, each with the version of the capacity from which it was made.
     rooms: [Option<(usize, Room)>; 4],
+}
+
+impl FamilyRooms {
+    fn new(state: &State, targets: &TargetClusters<'_>, class: &EquivalenceClass, position: QueueKey) -> Self {
+        Self { shapes: shapes(state, targets, class, position).unwrap_or_default(), rooms: Default::default() }
+    }
 }
 
 /// The rooms of all families during a plan.
@@ -252,11 +267,8 @@ impl<'a> Rooms<'a> {
         view: View<'_, '_>,
         version: usize,
     ) -> &Room {
-        let FamilyRooms { shapes, rooms } =
-            self.families.entry(Arc::as_ptr(&class.family)).or_insert_with(|| FamilyRooms {
-                shapes: shapes(self.state, targets, class, position).unwrap_or_default(),
-                rooms: Default::default(),
-            });
+        let new = || FamilyRooms::new(self.state, targets, class, position);
+        let FamilyRooms { shapes, rooms } = self.families.entry(Arc::as_ptr(&class.family)).or_insert_with(new);
         let known = &mut rooms[view.index()];
         known.take_if(|(made_from, _)| *made_from != version);
         let (_, room) = known.get_or_insert_with(|| {
@@ -274,7 +286,7 @@ impl<'a> Rooms<'a> {
                     room.add_cluster(*cluster, shape, capacity, &mut self.matched);
                 }
             }
-            self.visited_nodes += room.0.iter().map(|area| area.nodes.len() as u64).sum::<u64>();
+            self.visited_nodes += room.distinct_nodes();
             (version, room)
         });
         room

@@ -261,6 +261,8 @@ impl Federation {
         if let Some(sign_in) = &self.sign_in {
             print_line!("issuer: {}", sign_in.issuer);
         }
+        // Only the leader has the metrics of the planner and the fleet.
+        print_line!("coordinators: {}", self.urls());
         print_line!("page: {}/", self.url());
         print_line!("kubeconfig: {}", self.kubeconfig().display());
         print_line!("ready: {}", self.url());

@@ -33,6 +33,8 @@ struct Run<S> {
     api: Api<Pod>,
     pods: Pods,
     borrowers: Vec<Job>,
+    /// The GPUs of the borrowers that the benchmark has let finish.
+    finished_gpus: usize,
     measured: Measured,
 }
 
@@ -45,7 +47,8 @@ pub async fn measure(fleet: Fleet, plane: &ControlPlane, scheduler: impl Schedul
     let processes = scheduler.processes();
     let cpu_s = |processes: &[u32]| processes.iter().map(|process| usage::cpu(*process).as_secs_f64()).sum::<f64>();
     let before = [cpu_s(&processes), cpu_s(&store)];
-    let mut run = Run { fleet, scheduler, api, pods, borrowers: fleet.borrowers()?, measured: vec![] };
+    let mut run =
+        Run { fleet, scheduler, api, pods, borrowers: fleet.borrowers()?, finished_gpus: 0, measured: vec![] };
     let phases = async {
         run.fill().await?;
         run.probe().await?;
@@ -94,6 +97,7 @@ impl<S: Scheduler> Run<S> {
     async fn reclaim(&mut self) -> Result<()> {
         let owners = self.fleet.owners();
         let ended_before = self.ended_gpus();
+        self.measured.push(("earlier_preempted_gpus", ended_before.saturating_sub(self.finished_gpus) as f64));
         let began = Instant::now();
         for job in &owners {
             self.scheduler.submit(job).await?;
@@ -108,14 +112,21 @@ impl<S: Scheduler> Run<S> {
     }
 
     /// Lets the containers of the oldest running borrower succeed.
-    async fn end_oldest_job(&self) -> Result<()> {
+    async fn end_oldest_job(&mut self) -> Result<()> {
         let pods = {
             let seen = self.pods.seen();
-            self.borrowers.iter().find_map(|job| seen.complete(job)).context("no borrower runs")?.clone()
+            let oldest = self.borrowers.iter().find_map(|job| Some((job, seen.complete(job)?)));
+            let (job, pods) = oldest.context("no borrower runs")?;
+            self.finished_gpus += job.gpus();
+            pods.clone()
         };
         let patch = Patch::Merge(json!({"metadata": {"annotations": {RUNS_FOR: "0s"}}}));
         for pod in pods {
-            self.api.patch(&pod, &Default::default(), &patch).await?;
+            match self.api.patch(&pod, &Default::default(), &patch).await {
+                // The job was preempted just now.
+                Err(kube::Error::Api(status)) if status.code == 404 => {}
+                result => drop(result?),
+            }
         }
         Ok(())
     }

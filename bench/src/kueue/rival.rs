@@ -140,6 +140,8 @@ fn configuration(port: u16, certificates: &Path) -> Value {
         // As in its release.
         "controller": {"groupKindConcurrency": {"Job.batch": 5, "Pod": 5, "Workload.kueue.x-k8s.io": 5}},
         "clientConnection": {"qps": -1},
+        // Tidewater also divides idle quota equally, and preempts for that.
+        "fairSharing": {"preemptionStrategies": ["LessThanOrEqualToFinalShare", "LessThanInitialShare"]},
         "integrations": {"frameworks": ["batch/job"]},
         // That server would listen on all interfaces.
         "featureGates": {"VisibilityOnDemand": false},

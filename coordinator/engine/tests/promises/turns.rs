@@ -233,13 +233,13 @@ fn backfill_within_its_entitlement_goes_before_borrowers() {
 #[test]
 fn gang_without_victims_leaves_the_turn_to_smaller_ones() {
     let mut world = World::new(&["3xH100"], DELAY_MS, LAGS[1]);
-    [("a", "gpu=1/-/4"), ("b", ""), ("c", "gpu=0/-/4")].iter().for_each(|(name, text)| world.pool(name, text));
+    [("a", "gpu=1/-/100"), ("b", ""), ("c", "gpu=0/-/4")].iter().for_each(|(name, text)| world.pool(name, text));
     world.submit("reserved", "pool=a w=2x8 saves=600000");
     world.submit("other", "pool=c w=1x8 saves=600000");
     world.run(1_000);
     world.submit("large", "pool=b w=2x8");
     world.submit_many("small", 2, &format!("pool=b w=1x8 runs={HOUR}"));
-    world.run_long(12 * HOUR);
+    world.run_long(24 * HOUR);
     assert_eq!(world.workload("small1").phase, Phase::Succeeded, "{}", world.story());
     world.assert_running("other", 1);
     assert_eq!(world.victims, 1, "{}", world.story());

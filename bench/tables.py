@@ -145,6 +145,14 @@ def weighted_wait_s(run: Any) -> float:
 
 
 def waits(data: Any) -> Iterator[Row]:
+    lost = data["lost_gpu_h"]
+    reasons = ", ".join(f"{reason} {hours:,.0f}" for reason, hours in data["lost_gpu_h_by_reason"].items())
+    figure = "GPU-hours lost to preemptions, Philly trace, default settings"
+    yield Row(figure, f"{lost:,.0f}: {reasons}", "7,500; the aim is 5,000", lost <= 7500)
+    least = data["least_of_entitlement"]
+    yield Row("Smallest part of its entitlement that a pool got there", f"{least:.3f}", "0.95", least >= 0.95)
+    result = "{unfinished_jobs}; {lost_gpu_h:,.0f} GPU-hours are lost".format_map(data["without_checkpoints"])
+    yield Row("Unfinished jobs of that trace if no job checkpoints", result, "0", data["unfinished_jobs"] == 0)
     baselines = [run for run in data["runs"] if run["policy"] != "tidewater"]
     ours = [run for run in data["runs"] if run["policy"] == "tidewater"]
     measures: list[tuple[str, Callable[[Any], float], str]] = [

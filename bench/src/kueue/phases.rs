@@ -88,7 +88,7 @@ impl<S: Scheduler> Run<S> {
             ticks.tick().await;
             self.end_oldest_job().await?;
         }
-        let latencies = self.latencies(&probes, due).await?;
+        let latencies = self.latencies(&probes, due, "probes_unbound").await;
         self.measured.push(("submit_to_bound_p50_ms", 1e3 * quantile(&latencies, 0.5)));
         self.measured.push(("submit_to_bound_p99_ms", 1e3 * quantile(&latencies, 0.99)));
         self.settle("allocated_after_ends_percent", &[]).await
@@ -102,7 +102,7 @@ impl<S: Scheduler> Run<S> {
         for job in &owners {
             self.scheduler.submit(job).await?;
         }
-        let latencies = self.latencies(&owners, std::iter::repeat(began)).await?;
+        let latencies = self.latencies(&owners, std::iter::repeat(began), "owners_unbound").await;
         self.measured.push(("reclaim_p50_s", quantile(&latencies, 0.5)));
         self.measured.push(("reclaim_s", quantile(&latencies, 1.0)));
         self.settle("allocated_after_reclaim_percent", &owners).await?;
@@ -137,17 +137,29 @@ impl<S: Scheduler> Run<S> {
         self.borrowers.iter().map(|job| seen.ended(job) * job.gang.gpus).sum()
     }
 
-    /// Waits until all pods of these jobs are bound. Returns the sorted times since each job was due, in seconds.
-    async fn latencies(&self, jobs: &[Job], due: impl IntoIterator<Item = Instant>) -> Result<Vec<f64>> {
+    /// Waits until all pods of these jobs are bound. Returns the sorted times since each job was due, in seconds. A job
+    /// that is not bound in time counts with its wait so far, and under `unbound_key`.
+    async fn latencies(
+        &mut self,
+        jobs: &[Job],
+        due: impl IntoIterator<Item = Instant>,
+        unbound_key: &'static str,
+    ) -> Vec<f64> {
         let bound = || {
             let seen = self.pods.seen();
-            jobs.iter().map(|job| seen.bound_at(job)).collect::<Option<Vec<_>>>()
+            Vec::from_iter(jobs.iter().map(|job| seen.bound_at(job)))
         };
-        until(&format!("binding of all jobs of {}", jobs[0].team.name), async || Ok(bound().is_some())).await?;
-        let times = bound().into_iter().flatten().zip(due);
-        let mut latencies = Vec::from_iter(times.map(|(bound, due)| (bound - due).as_secs_f64()));
+        let awaited = format!("binding of all jobs of {}", jobs[0].team.name);
+        if let Err(timeout) = until(&awaited, async || Ok(!bound().contains(&None))).await {
+            eprintln!("{timeout}");
+        }
+        let bound = bound();
+        let now = Instant::now();
+        self.measured.push((unbound_key, bound.iter().filter(|at| at.is_none()).count() as f64));
+        let times = bound.into_iter().zip(due);
+        let mut latencies = Vec::from_iter(times.map(|(bound, due)| (bound.unwrap_or(now) - due).as_secs_f64()));
         latencies.sort_by(f64::total_cmp);
-        Ok(latencies)
+        latencies
     }
 
     /// Waits until no pod changes, and notes the share of the GPUs that complete gangs hold.

@@ -160,7 +160,7 @@ fn cpu_and_gpu_jobs_stop_displacing_each_other() {
 
 /// The later job has its pool's reserved node, so it is served first, but the earlier job's earmark is closed to it.
 #[test]
-fn earmarks_come_to_rest_if_a_later_job_is_served_first() {
+fn earmarks_of_one_pool_come_to_rest() {
     // A node has the mark of the lower UID.
     for [earlier, later] in [["one", "other"], ["other", "one"]] {
         let mut world = World::new(&["2xH100 1xcpu"], DELAY_MS, LAGS[0]);

@@ -13,7 +13,7 @@ use testbed::{Binaries, Settings, Tool};
 
 use self::fleet::{Fleet, Job};
 use self::phases::measure;
-use self::rival::Kueue;
+use self::rival::{Kueue, Sharing};
 use self::tidewater::Tidewater;
 use crate::result::{Figures, load_average, round, table};
 
@@ -43,16 +43,23 @@ pub fn run(quick: bool) -> Result<Figures> {
         measure(fleet, &plane, Tidewater::start(&program, &folder, &plane, fleet).await?).await
     });
     let ours = ours.context("Tidewater")?;
-    let theirs = runtime.block_on(async {
-        let plane = fleet.start(&binaries, &folder.path().join("kueue")).await?;
-        measure(fleet, &plane, Kueue::start(&binaries, &plane, fleet).await?).await
-    });
-    let mut table = table(&["", "Tidewater", "Kueue"]);
-    for ((key, ours), (_, theirs)) in ours.into_iter().zip(theirs.context("Kueue")?) {
-        let [ours, theirs] = [ours, theirs].map(round);
-        table.add_row([key.to_owned(), ours.to_string(), theirs.to_string()]);
-        json.insert(key.into(), json!(ours));
-        json.insert(format!("kueue_{key}"), json!(theirs));
+    let measure_kueue = |sharing: Sharing| {
+        runtime.block_on(async {
+            let plane = fleet.start(&binaries, &folder.path().join(format!("kueue-{sharing:?}"))).await?;
+            measure(fleet, &plane, Kueue::start(&binaries, &plane, fleet, sharing).await?).await
+        })
+    };
+    let default = measure_kueue(Sharing::FirstCome).context("Kueue")?;
+    let fair = measure_kueue(Sharing::Fair).context("Kueue with fair sharing")?;
+    let mut table = table(&["", "Tidewater", "Kueue", "Kueue with fair sharing"]);
+    for (index, (key, _)) in ours.iter().enumerate() {
+        let mut row = vec![(*key).to_owned()];
+        for (prefix, side) in [("", &ours), ("kueue_", &default), ("fair_kueue_", &fair)] {
+            let figure = round(side[index].1);
+            row.push(figure.to_string());
+            json.insert(format!("{prefix}{key}"), json!(figure));
+        }
+        table.add_row(row);
     }
     Ok(Figures { table, json })
 }

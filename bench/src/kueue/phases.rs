@@ -35,6 +35,8 @@ struct Run<S> {
     borrowers: Vec<Job>,
     /// The GPUs of the borrowers that the benchmark has let finish.
     finished_gpus: usize,
+    /// The number of phases after which pods never stopped changing.
+    unsettled_phases: u32,
     measured: Measured,
 }
 
@@ -47,8 +49,16 @@ pub async fn measure(fleet: Fleet, plane: &ControlPlane, scheduler: impl Schedul
     let processes = scheduler.processes();
     let cpu_s = |processes: &[u32]| processes.iter().map(|process| usage::cpu(*process).as_secs_f64()).sum::<f64>();
     let before = [cpu_s(&processes), cpu_s(&store)];
-    let mut run =
-        Run { fleet, scheduler, api, pods, borrowers: fleet.borrowers()?, finished_gpus: 0, measured: vec![] };
+    let mut run = Run {
+        fleet,
+        scheduler,
+        api,
+        pods,
+        borrowers: fleet.borrowers()?,
+        finished_gpus: 0,
+        unsettled_phases: 0,
+        measured: vec![],
+    };
     let phases = async {
         run.fill().await?;
         run.probe().await?;
@@ -61,6 +71,7 @@ pub async fn measure(fleet: Fleet, plane: &ControlPlane, scheduler: impl Schedul
     watch.abort();
     let peak_kib: u64 = processes.iter().map(|process| usage::memory_kib(*process, "VmHWM")).sum::<Result<_>>()?;
     run.measured.extend([
+        ("unsettled_phases", f64::from(run.unsettled_phases)),
         ("cpu_s", cpu_s(&processes) - before[0]),
         ("peak_memory_mib", peak_kib as f64 / 1024.0),
         ("api_server_and_etcd_cpu_s", cpu_s(&store) - before[1]),
@@ -75,7 +86,8 @@ impl<S: Scheduler> Run<S> {
             arrivals.tick().await;
             self.scheduler.submit(job).await?;
         }
-        self.settle("allocated_percent", &[]).await
+        self.settle("allocated_percent", &[]).await;
+        Ok(())
     }
 
     async fn probe(&mut self) -> Result<()> {
@@ -91,7 +103,8 @@ impl<S: Scheduler> Run<S> {
         let latencies = self.latencies(&probes, due, "probes_unbound").await;
         self.measured.push(("submit_to_bound_p50_ms", 1e3 * quantile(&latencies, 0.5)));
         self.measured.push(("submit_to_bound_p99_ms", 1e3 * quantile(&latencies, 0.99)));
-        self.settle("allocated_after_ends_percent", &[]).await
+        self.settle("allocated_after_ends_percent", &[]).await;
+        Ok(())
     }
 
     async fn reclaim(&mut self) -> Result<()> {
@@ -105,7 +118,7 @@ impl<S: Scheduler> Run<S> {
         let latencies = self.latencies(&owners, std::iter::repeat(began), "owners_unbound").await;
         self.measured.push(("reclaim_p50_s", quantile(&latencies, 0.5)));
         self.measured.push(("reclaim_s", quantile(&latencies, 1.0)));
-        self.settle("allocated_after_reclaim_percent", &owners).await?;
+        self.settle("allocated_after_reclaim_percent", &owners).await;
         self.measured.push(("reclaimed_gpus", owners.iter().map(Job::gpus).sum::<usize>() as f64));
         self.measured.push(("preempted_gpus", (self.ended_gpus() - ended_before) as f64));
         Ok(())
@@ -163,12 +176,14 @@ impl<S: Scheduler> Run<S> {
     }
 
     /// Waits until no pod changes, and notes the share of the GPUs that complete gangs hold.
-    async fn settle(&mut self, key: &'static str, owners: &[Job]) -> Result<()> {
+    async fn settle(&mut self, key: &'static str, owners: &[Job]) {
         let is_quiet = async || Ok(self.pods.seen().last_change.is_some_and(|at| at.elapsed() >= QUIET_TIME));
-        until("quiet cluster", is_quiet).await?;
+        if let Err(timeout) = until("quiet cluster", is_quiet).await {
+            eprintln!("{timeout}");
+            self.unsettled_phases += 1;
+        }
         let seen = self.pods.seen();
         let complete = self.borrowers.iter().chain(owners).filter(|job| seen.complete(job).is_some());
         self.measured.push((key, 100.0 * complete.map(Job::gpus).sum::<usize>() as f64 / self.fleet.gpus() as f64));
-        Ok(())
     }
 }

@@ -20,18 +20,27 @@ const OWN_NAMESPACE: &str = "kueue-system";
 const SERVICE: &str = "kueue-webhook-service";
 const SECRET: &str = "kueue-webhook-server-cert";
 
+/// How Kueue divides idle quota. Both ways are measured, so that the choice can't favour Tidewater.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Sharing {
+    /// Kueue's default: the first borrower keeps what it has.
+    FirstCome,
+    /// Equal shares, for which Kueue preempts. This is closer to Tidewater's policy.
+    Fair,
+}
+
 pub struct Kueue {
     process: Process,
     client: Client,
 }
 
 impl Kueue {
-    pub async fn start(binaries: &Binaries, plane: &ControlPlane, fleet: Fleet) -> Result<Self> {
+    pub async fn start(binaries: &Binaries, plane: &ControlPlane, fleet: Fleet, sharing: Sharing) -> Result<Self> {
         let port = testbed::free_port()?;
         install(binaries, plane, port).await?;
         let certificates = plane.folder().join("kueue-certificates");
         let file = plane.folder().join("kueue.yaml");
-        std::fs::write(&file, configuration(port, &certificates).to_string())?;
+        std::fs::write(&file, configuration(port, &certificates, sharing).to_string())?;
         let program = Program {
             name: Tool::Kueue.name(),
             path: binaries.path(Tool::Kueue).context("Kueue was not built")?.to_owned(),
@@ -128,8 +137,8 @@ async fn install(binaries: &Binaries, plane: &ControlPlane, port: u16) -> Result
     Ok(())
 }
 
-fn configuration(port: u16, certificates: &Path) -> Value {
-    json!({
+fn configuration(port: u16, certificates: &Path, sharing: Sharing) -> Value {
+    let mut configuration = json!({
         "apiVersion": "config.kueue.x-k8s.io/v1beta2",
         "kind": "Configuration",
         "namespace": OWN_NAMESPACE,
@@ -140,12 +149,15 @@ fn configuration(port: u16, certificates: &Path) -> Value {
         // As in its release.
         "controller": {"groupKindConcurrency": {"Job.batch": 5, "Pod": 5, "Workload.kueue.x-k8s.io": 5}},
         "clientConnection": {"qps": -1},
-        // Tidewater also divides idle quota equally, and preempts for that.
-        "fairSharing": {"preemptionStrategies": ["LessThanOrEqualToFinalShare", "LessThanInitialShare"]},
         "integrations": {"frameworks": ["batch/job"]},
         // That server would listen on all interfaces.
         "featureGates": {"VisibilityOnDemand": false},
-    })
+    });
+    if sharing == Sharing::Fair {
+        let strategies = ["LessThanOrEqualToFinalShare", "LessThanInitialShare"];
+        configuration["fairSharing"] = json!({"preemptionStrategies": strategies});
+    }
+    configuration
 }
 
 /// Returns one cohort in which each team may borrow, and reclaims its own quota. Only GPUs are scarce.

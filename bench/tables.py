@@ -35,7 +35,7 @@ def full(data: Any) -> Iterator[Row]:
             during_reclaim = run["during_reclaim"][f"{key}_p99_ms"]
             result = f"p50 {p50:,.0f} ms, p99 {p99:,.0f} ms; p99 {during_reclaim:,.0f} ms during a reclaim"
             is_headline = key == "submit_to_bound" and not prefix
-            yield Row(figure, result, f"p99 {target} ms", p99 <= target, is_headline)
+            yield Row(figure, result, f"p99 {target} ms", max(p99, during_reclaim) <= target, is_headline)
         excess = run["reclaim_excess_s"]
         unbound = run["owed_unbound"]
         result = f"timed out: {unbound:,} still waited after {excess:.0f} s" if unbound else f"{excess:.1f} s"
@@ -44,6 +44,42 @@ def full(data: Any) -> Iterator[Row]:
         result = "{wasted_preemptions:,} of {preemptions:,}".format_map(run)
         met = run["wasted_preemptions"] == 0 and run["preemptions"] > 0
         yield Row(f"Wasted preemptions, with {queued:,} waiting gangs", result, "0", met)
+        idle = run["idle_leader_cpu_percent_of_core"]
+        figure = f"CPU of the leader while no job ends or arrives, with {queued:,} waiting gangs"
+        yield Row(figure, f"{idle:.1f}% of a core", "5%", idle <= 5)
+
+
+def kueue(data: Any) -> Iterator[Row]:
+    prefixes = ("", "kueue_", "fair_kueue_")
+    sides = "{}; Kueue {}; Kueue with fair sharing {}"
+    target = "ahead of Kueue"
+
+    def compare(figure: str, template: str, keys: list[str], *, more_is_better: bool = False) -> Row:
+        values = [[data[prefix + key] for key in keys] for prefix in prefixes]
+        pairs = [pair for theirs in values[1:] for pair in zip(values[0], theirs, strict=True)]
+        is_ahead = all(own > other if more_is_better else own < other for own, other in pairs)
+        return Row(figure, sides.format(*(template.format(*side) for side in values)), target, is_ahead)
+
+    def describe_reclaim(prefix: str) -> str:
+        unbound = data[f"{prefix}owners_unbound"]
+        rest = f"{unbound:.0f} still waiting after" if unbound else "all in"
+        return f"p50 {data[f'{prefix}reclaim_p50_s']:.0f} s, {rest} {data[f'{prefix}reclaim_s']:.0f} s"
+
+    fleet = f"{data['nodes']} full simulated nodes (real control plane, one coordinator)"
+    figure = f"Submission until all pods are bound, beside {fleet}"
+    keys = ["submit_to_bound_p50_ms", "submit_to_bound_p99_ms"]
+    yield compare(figure, "p50 {:,.0f} ms, p99 {:,.0f} ms", keys)._replace(is_headline=True)
+    figure = f"Reclaiming {data['reclaimed_gpus']:,.0f} borrowed GPUs for 25 gangs on {fleet}"
+    is_ahead = all(data[key] < data[prefix + key] for key in ("reclaim_p50_s", "reclaim_s") for prefix in prefixes[1:])
+    yield Row(figure, sides.format(*map(describe_reclaim, prefixes)), target, is_ahead, is_headline=True)
+    keys = ["preempted_gpus", "earlier_preempted_gpus"]
+    yield compare("GPUs preempted for that reclaim, and before it", "{:,.0f} and {:,.0f}", keys)
+    figure = "GPUs held by complete gangs: at first, after 100 ends, and after the reclaim"
+    keys = ["allocated_percent", "allocated_after_ends_percent", "allocated_after_reclaim_percent"]
+    yield compare(figure, "{:.0f}%, {:.0f}% and {:.0f}%", keys, more_is_better=True)
+    yield compare("CPU time of the scheduler", "{:.0f} s", ["cpu_s"])
+    yield compare("CPU time of the API server and etcd", "{:.0f} s", ["api_server_and_etcd_cpu_s"])
+    yield compare("Peak memory of the scheduler", "{:,.0f} MiB", ["peak_memory_mib"])
 
 
 def ingest(data: Any) -> Iterator[Row]:
@@ -240,7 +276,7 @@ def load(name: str) -> Any:
 
 
 # The benchmarks with a headline figure. `bench/headline` runs them.
-HEADLINE = (plan, full, durable, failover)
+HEADLINE = (plan, full, kueue, durable, failover)
 OTHERS = (ingest, footprint, quality, landing, topology, scale_up, waits, array, code, history)
 HEADLINE_PROFILE = "dist"
 
@@ -275,8 +311,8 @@ def headline_table(method: str) -> str:
         sys.exit(f"The headline figures don't belong together: {problem}. Measure them all with bench/headline.")
     machine = next(iter(runs.values()))["machine"]
     text = (
-        f"All figures are from one commit, with three coordinators, on {machine['cores']} cores of an "
-        f"{machine['cpu']} that servers and clients share. {method}\n\n"
+        f"All figures are from one commit, on {machine['cores']} cores of an "
+        f"{machine['cpu']} that servers and clients share. Three coordinators run unless stated. {method}\n\n"
         "| Figure | Measured | Target | Met |\n|---|---|---|---|\n"
     )
     for benchmark in HEADLINE:

@@ -40,6 +40,7 @@
 //! | 8 | 0.4.0 | `array.maxFailed`; runs of schedules count against their user's limit on queued workloads |
 //! | | | members are planned and charged with what clusters add to their pods |
 //! | | | turns, and balances of users; `reclaimAfter` and `balanceHalfLife` of pools; limits on `disk`; named-only models |
+//! | | | workloads keep the run time of attempts that they no longer list |
 //!
 //! The levels of released versions never change.
 

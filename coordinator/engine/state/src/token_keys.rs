@@ -88,22 +88,17 @@ impl TokenKeys {
 
     /// Sets the key with which a replica signs, or `None` if it stops. Repeating this changes
     /// nothing.
-    ///
-    /// # Errors A sentence that says why not: another replica has the key, it was replaced before,
-    /// or there are too many.
-    pub(crate) fn set(&mut self, replica: ReplicaId, key: Option<PublicKey>, now: UnixMs) -> Result<(), String> {
+    pub(crate) fn set(&mut self, replica: ReplicaId, key: Option<PublicKey>, now: UnixMs) -> Result<(), KeyRefusal> {
         let known = key.and_then(|key| self.0.iter().find(|known| known.key == key));
         match known {
-            Some(known) if known.replica != replica => return Err("another replica has it".into()),
-            Some(TokenKey { until: Some(_), .. }) => return Err("it was replaced before: generate a new one".into()),
+            Some(known) if known.replica != replica => return Err(KeyRefusal::OfOtherReplica),
+            Some(TokenKey { until: Some(_), .. }) => return Err(KeyRefusal::Replaced),
             Some(_) => return Ok(()),
             None => {}
         }
         self.0.retain(|known| known.is_served(now));
         if key.is_some() && self.0.len() >= MOST {
-            return Err(format!(
-                "the limit of {MOST} keys is reached: old ones are deleted a day after they signed their last token"
-            ));
+            return Err(KeyRefusal::TooMany);
         }
         if let Some(before) = self.0.iter_mut().find(|known| known.replica == replica && known.until.is_none()) {
             before.until = Some(now);
@@ -111,6 +106,17 @@ impl TokenKeys {
         self.0.extend(key.map(|key| TokenKey { replica, key, since: now, until: None }));
         Ok(())
     }
+}
+
+/// Why a replica may not sign with a key.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum KeyRefusal {
+    #[error("another replica has it")]
+    OfOtherReplica,
+    #[error("it was replaced before: generate a new one")]
+    Replaced,
+    #[error("the limit of {MOST} keys is reached: old ones are deleted a day after they signed their last token")]
+    TooMany,
 }
 
 #[cfg(test)]
@@ -160,12 +166,12 @@ mod tests {
     fn key_cannot_be_reused_or_shared() {
         let mut keys = TokenKeys::default();
         keys.set(ONE, Some(key(1)), UnixMs(0)).unwrap();
-        assert_eq!(keys.set(TWO, Some(key(1)), UnixMs(1)), Err("another replica has it".into()));
+        assert_eq!(keys.set(TWO, Some(key(1)), UnixMs(1)).unwrap_err().to_string(), "another replica has it");
         keys.set(ONE, None, UnixMs(2)).unwrap();
         keys.set(ONE, None, UnixMs(3)).unwrap();
         assert!(keys.of(ONE).is_none() && !keys.are_issued(UnixMs(3)));
         assert_eq!(served(&keys, 3), [1], "earlier tokens stay valid");
-        assert!(keys.set(ONE, Some(key(1)), UnixMs(4)).unwrap_err().contains("generate a new one"));
+        assert!(keys.set(ONE, Some(key(1)), UnixMs(4)).unwrap_err().to_string().contains("generate a new one"));
     }
 
     #[test]
@@ -175,7 +181,7 @@ mod tests {
             keys.set(ReplicaId(n as u64 + 1), Some(key(n as u8)), UnixMs(0)).unwrap();
         }
         let full = keys.clone();
-        assert!(keys.set(ReplicaId(99), Some(key(255)), UnixMs(1)).unwrap_err().contains("limit of 64"));
+        assert!(keys.set(ReplicaId(99), Some(key(255)), UnixMs(1)).unwrap_err().to_string().contains("limit of 64"));
         assert_eq!(keys, full);
         let later = UnixMs(KEY_LIFE_MS + KEY_GRACE_MS + SERVED_MS);
         keys.set(ReplicaId(99), Some(key(255)), later).unwrap();

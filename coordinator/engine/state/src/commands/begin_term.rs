@@ -23,10 +23,18 @@ impl CommandContext<'_> {
 
 impl State {
     /// Checks that a command was planned in the current term.
-    pub(super) fn check_planned_in(&self, term: Term) -> Result<(), String> {
+    pub(super) fn check_planned_in(&self, term: Term) -> Result<(), OtherTerm> {
         if term == self.term {
             return Ok(());
         }
-        Err(format!("it was planned in term {term}, and the current term is {}", self.term))
+        Err(OtherTerm { planned: term, current: self.term })
     }
+}
+
+/// A command of an earlier leader.
+#[derive(Debug, thiserror::Error)]
+#[error("it was planned in term {planned}, and the current term is {current}")]
+pub(super) struct OtherTerm {
+    planned: Term,
+    current: Term,
 }

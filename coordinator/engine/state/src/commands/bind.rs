@@ -22,7 +22,7 @@ use crate::state::{Attempt, Cluster, State, TimelineEvent, Workload};
 impl CommandContext<'_> {
     pub(super) fn bind(&mut self, binding: &Binding) -> Result<Outcome, Refusal> {
         let stale = |why: String| Refusal::StaleBinding { key: binding.key.clone(), why };
-        self.state.check_planned_in(binding.term).map_err(stale)?;
+        self.state.check_planned_in(binding.term).map_err(|error| stale(error.to_string()))?;
         let workload =
             self.state.workload(&binding.key).ok_or_else(|| stale("the workload no longer exists".into()))?;
         check_workload(workload, binding, self.now).map_err(stale)?;
@@ -48,8 +48,9 @@ impl CommandContext<'_> {
         contents.keep(&binding.key.namespace, &mut attempt.copied_objects);
         let order = self.has_effects.then(|| launch_order(&workloads[&binding.key], &attempt, contents));
         let launch = self.next_number(&binding.cluster).expect("the cluster was found above");
+        let level = self.state.level;
         self.change(&binding.key, |w, now| {
-            w.begin(attempt);
+            w.begin(attempt, level);
             let what = TimelineEvent::Bound { attempt: binding.attempt, cluster: binding.cluster.clone() };
             w.enter(LifecycleEvent::Bind, what, now);
         });

@@ -53,7 +53,7 @@ impl CommandContext<'_> {
 /// Returns the reason for the drain if the attempt may be ended.
 fn check(state: &State, end: &DrainEnd) -> Result<String, String> {
     let cluster = &end.cluster;
-    state.check_planned_in(end.term)?;
+    state.check_planned_in(end.term).map_err(|error| error.to_string())?;
     let joined = state.clusters.get(cluster).ok_or_else(|| format!("cluster {cluster} has not joined"))?;
     let node = end.node.as_ref();
     let kind = if node.is_some() { "node" } else { "cluster" };

@@ -26,7 +26,7 @@ impl CommandContext<'_> {
 }
 
 fn check(state: &State, end: &IdleEnd) -> Result<Span, String> {
-    state.check_planned_in(end.term)?;
+    state.check_planned_in(end.term).map_err(|error| error.to_string())?;
     let workload = state.workload(&end.key).filter(|w| w.uid == end.uid).ok_or("the workload no longer exists")?;
     let timeout = workload.spec.idle_timeout.ok_or("it has no spec.idleTimeout")?;
     let live = workload.live_attempt().filter(|a| a.number == end.attempt);

@@ -140,6 +140,7 @@ impl CommandContext<'_> {
         let Some(incarnation) = self.state.clusters.get(cluster).map(|joined| joined.incarnation) else { return false };
         let launch = unused.next();
         let mut adopted = false;
+        let level = self.state.level;
         self.change(key, |workload, now| {
             if workload.live_attempt().is_some() {
                 workload.end_unobserved(&format!("attempt {number} began after it"), now);
@@ -150,7 +151,8 @@ impl CommandContext<'_> {
             }
             // Reports do not contain the placement of an attempt.
             let (placement, decision) = (vec![], Decision::default().into());
-            workload.begin(Attempt::begun(number, cluster.clone(), (incarnation, launch), placement, decision, now));
+            workload
+                .begin(Attempt::begun(number, cluster.clone(), (incarnation, launch), placement, decision, now), level);
             workload.enter(
                 LifecycleEvent::Bind,
                 TimelineEvent::Found { attempt: number, cluster: cluster.clone() },

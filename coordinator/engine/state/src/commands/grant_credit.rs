@@ -8,7 +8,7 @@ impl CommandContext<'_> {
         let GrantCredit { term, pool, grant } = command;
         let stale = |why: String| Err(Refusal::StaleGrant { pool: pool.clone(), why });
         if let Err(why) = self.state.check_planned_in(*term) {
-            return stale(why);
+            return stale(why.to_string());
         }
         if self.state.pools.spec(pool).is_none() {
             return stale("the pool no longer exists".into());

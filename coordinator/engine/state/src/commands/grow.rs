@@ -8,11 +8,12 @@
 //! check free capacity and the pool's entitlement.
 
 use protocol::control::GroupPlacement;
-use protocol::ids::{CommandNumber, WorkloadKey};
+use protocol::ids::{ClusterName, CommandNumber, WorkloadKey};
 use protocol::placement::{all_members, members, on_node};
 
 use super::context::CommandContext;
 use super::{Growth, Outcome, Refusal};
+use crate::lifecycle::Phase;
 use crate::quota::admission::{held_in_tree, over_limit};
 use crate::state::attained_service::attained_by;
 use crate::state::outstanding::resize_order;
@@ -59,28 +60,39 @@ impl CommandContext<'_> {
     }
 }
 
+/// Why an attempt can't be resized now.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum NotResizable {
+    #[error("attempt {number} of {key} is no longer live")]
+    Ended { key: WorkloadKey, number: protocol::ids::AttemptNumber },
+    #[error("{key} is {phase} and can't be resized")]
+    Phase { key: WorkloadKey, phase: Phase },
+    #[error("cluster {0} is lost")]
+    ClusterLost(ClusterName),
+}
+
 /// Returns the live attempt of a workload if it can be resized now.
 pub(super) fn resizable<'w>(
     state: &State,
     workload: &'w Workload,
     number: protocol::ids::AttemptNumber,
-) -> Result<&'w Attempt, String> {
+) -> Result<&'w Attempt, NotResizable> {
     let live = workload.live_attempt().filter(|a| a.number == number);
-    let live = live.ok_or_else(|| format!("attempt {number} of {} is no longer live", workload.key))?;
+    let live = live.ok_or_else(|| NotResizable::Ended { key: workload.key.clone(), number })?;
     if !workload.can_be_resized() {
-        return Err(format!("{} is {} and can't be resized", workload.key, workload.phase));
+        return Err(NotResizable::Phase { key: workload.key.clone(), phase: workload.phase });
     }
     match state.clusters.get(&live.cluster) {
         Some(cluster) if cluster.incarnation == live.incarnation && cluster.lost_since.is_none() => Ok(live),
-        _ => Err(format!("cluster {} is lost", live.cluster)),
+        _ => Err(NotResizable::ClusterLost(live.cluster.clone())),
     }
 }
 
 fn check<'s>(state: &'s State, growth: &Growth) -> Result<&'s Attempt, String> {
-    state.check_planned_in(growth.term)?;
+    state.check_planned_in(growth.term).map_err(|error| error.to_string())?;
     let workload =
         state.workload(&growth.key).filter(|w| w.uid == growth.uid).ok_or("the workload no longer exists")?;
-    let live = resizable(state, workload, growth.attempt)?;
+    let live = resizable(state, workload, growth.attempt).map_err(|error| error.to_string())?;
     if state.clusters.get(&live.cluster).is_some_and(|cluster| !cluster.accepts_members()) {
         return Err(format!("cluster {} is cordoned", live.cluster));
     }

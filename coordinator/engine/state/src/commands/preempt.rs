@@ -75,7 +75,7 @@ impl CommandContext<'_> {
 
 /// Returns the reason for each shrink, and for each victim.
 fn check<'p>(state: &State, preemption: &'p Preemption) -> Result<(Vec<PreemptionReason>, Stops<'p>), String> {
-    state.check_planned_in(preemption.term)?;
+    state.check_planned_in(preemption.term).map_err(|error| error.to_string())?;
     let by = state.workload(&preemption.by).filter(|w| w.uid == preemption.by_uid);
     let by = by.ok_or("the workload no longer exists")?;
     if !by.is_in_queue() {
@@ -180,7 +180,7 @@ fn check_rights<'p>(
 /// Checks that an attempt has the members that it is to give up, and keeps its minimum.
 fn check_shrink(state: &State, workload: &Workload, shrink: &Shrink) -> Result<(), String> {
     let key = &workload.key;
-    let live = resizable(state, workload, shrink.attempt)?;
+    let live = resizable(state, workload, shrink.attempt).map_err(|error| error.to_string())?;
     match live.without(&shrink.members, &workload.spec) {
         Ok(_) if all_members(&shrink.members) > 0 => Ok(()),
         Ok(_) | Err(MemberRemovalError::NotMembers) => {

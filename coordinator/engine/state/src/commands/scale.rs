@@ -85,7 +85,7 @@ impl State {
 impl CommandContext<'_> {
     pub(super) fn scale(&mut self, Scale { term, uid, step }: &Scale) -> Result<Outcome, Refusal> {
         let stale = |why: String| Refusal::StaleScaleUp { why };
-        self.state.check_planned_in(*term).map_err(stale)?;
+        self.state.check_planned_in(*term).map_err(|error| stale(error.to_string()))?;
         if let ScaleStep::Open(new) = step {
             self.state.check_scale_up(*uid, new).map_err(|why| stale(why.into()))?;
             Arc::make_mut(&mut self.state.scale_ups).open.insert(*uid, Arc::new(new.clone()));

@@ -10,7 +10,7 @@ impl CommandContext<'_> {
     pub(super) fn set_token_key(&mut self, replica: ReplicaId, key: Option<PublicKey>) -> Result<Outcome, Refusal> {
         match self.state.token_keys.set(replica, key, self.now) {
             Ok(()) => Ok(Outcome::Done),
-            Err(why) => Err(Refusal::TokenKeyRefused { replica, why }),
+            Err(why) => Err(Refusal::TokenKeyRefused { replica, why: why.to_string() }),
         }
     }
 }

@@ -139,7 +139,7 @@ impl CommandContext<'_> {
             bytes += object.content.as_ref().or(stored).ok_or_else(unknown)?.len();
         }
         companions_too_large(bytes).map_or(Ok(()), Err)?;
-        self.state.contents.take(namespace, objects, self.now)
+        self.state.contents.take(namespace, objects, self.now).map_err(|full| full.to_string())
     }
 
     /// Returns the pool that the workload names, or otherwise the one of its namespace.

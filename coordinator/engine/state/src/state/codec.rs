@@ -30,19 +30,19 @@ pub(super) fn packed<K: Ord + Clone, V: Clone>(pairs: Vec<(K, V)>) -> OrdMap<K, 
 
 impl State {
     /// Restores what is not stored.
-    pub(super) fn indexed(mut self) -> Result<Self, String> {
+    pub(super) fn indexed(mut self) -> Result<Self, Inconsistency> {
         if let Some(key) = self.workloads.keys().find(|key| self.archive.get(key).is_some()) {
-            return Err(format!("two workloads have the name {key}"));
+            return Err(Inconsistency::RepeatedName(key.clone()));
         }
         let here = self.workloads.values().map(|workload| (workload.uid, workload.key.clone()));
         let archived = self.archive.all().iter().map(|(key, archived)| (archived.uid, key.clone()));
         let mut by_uid: Vec<(Uid, WorkloadKey)> = here.chain(archived).collect();
         by_uid.sort_unstable();
         if let Some(pair) = by_uid.windows(2).find(|pair| pair[0].0 == pair[1].0) {
-            return Err(format!("two workloads have the uid {}", pair[0].0));
+            return Err(Inconsistency::RepeatedUid(pair[0].0));
         }
         self.by_uid = packed(by_uid);
-        self.restore_task_specs().map_err(|task| format!("task {task} has no parent"))?;
+        self.restore_task_specs().map_err(Inconsistency::TaskWithoutParent)?;
         self.indices = Indices::rebuilt(self.workloads(), &self.archive);
         Ok(self)
     }
@@ -135,4 +135,15 @@ pub(super) mod workloads {
     pub fn describe(schema: &mut Schema) -> String {
         Workload::describe_list(schema)
     }
+}
+
+/// A contradiction in a stored state.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Inconsistency {
+    #[error("two workloads have the name {0}")]
+    RepeatedName(WorkloadKey),
+    #[error("two workloads have the uid {0}")]
+    RepeatedUid(Uid),
+    #[error("task {0} has no parent")]
+    TaskWithoutParent(WorkloadKey),
 }

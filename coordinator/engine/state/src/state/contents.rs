@@ -62,19 +62,19 @@ impl Contents {
         self.find(namespace, digest).is_some_and(|content| now < content.sent_at.plus(KEPT_MS / 2))
     }
 
-    /// Moves the contents of these objects here. If they exceed a limit, it changes nothing and returns the remedy.
-    pub(crate) fn take(&mut self, namespace: &Namespace, objects: &mut [Companion], now: UnixMs) -> Result<(), String> {
+    /// Moves the contents of these objects here. If they exceed a limit, it changes nothing.
+    pub(crate) fn take(
+        &mut self,
+        namespace: &Namespace,
+        objects: &mut [Companion],
+        now: UnixMs,
+    ) -> Result<(), ContentsFull> {
         let new = objects.iter().filter(|object| self.find(namespace, &object.digest).is_none());
         let added: u64 = new.flat_map(|object| &object.content).map(|text| size(text)).sum();
         let own = self.by_namespace.get(namespace).map_or(0, |contents| contents.bytes);
         let all = || self.by_namespace.values().map(|contents| contents.bytes).sum::<u64>();
         if added > 0 && (own + added > MAX_BYTES.0 || all() + added > MAX_BYTES.1) {
-            return Err(format!(
-                "ConfigMaps and Services of workloads may take {} MiB in a namespace and {} MiB in all: let workloads \
-                 share them, create them in the clusters, or wait until others have ended",
-                MAX_BYTES.0 >> 20,
-                MAX_BYTES.1 >> 20
-            ));
+            return Err(ContentsFull);
         }
         for object in objects {
             let Some(text) = object.content.take() else { continue };
@@ -128,3 +128,13 @@ impl State {
         self.contents.next_sweep = self.now.plus(SWEEP_MS);
     }
 }
+
+/// The contents would exceed a limit.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "ConfigMaps and Services of workloads may take {} MiB in a namespace and {} MiB in all: let workloads share them, \
+     create them in the clusters, or wait until others have ended",
+    MAX_BYTES.0 >> 20,
+    MAX_BYTES.1 >> 20
+)]
+pub(crate) struct ContentsFull;

@@ -288,3 +288,10 @@ impl EquivalenceClasses {
         self.by_pool.iter()
     }
 }
+
+impl QueueEntry {
+    /// Returns true unless it still has to wait for a delay, such as the backoff after a failure.
+    pub fn is_due(&self, now: UnixMs) -> bool {
+        self.not_before.is_none_or(|time| time <= now)
+    }
+}

@@ -95,7 +95,7 @@ impl State {
         self.memory = PlannerMemory::default();
         self.restored = Some(Restored { as_of, index, heard: BTreeSet::new(), strays: BTreeMap::new() });
         self.by_uid.clear();
-        self.indexed()
+        self.indexed().map_err(|error| error.to_string())
     }
 
     /// Returns the clusters of the backup whose agents have not joined since. There are none in a

@@ -2,8 +2,7 @@
 
 use protocol::ids::UnixMs;
 
-use super::attained_service::size_of_gang;
-use super::{Attempt, KEPT_ATTEMPTS, Workload};
+use super::{Attempt, Workload};
 
 /// The shortest turn, in ms. Each change of turns loses work, and shorter ones make pools no more equal.
 pub const TURN_MS: u64 = 8 * 3_600_000;
@@ -16,20 +15,13 @@ impl Workload {
         if self.spec.checkpoint_interval.is_some() {
             return 0;
         }
-        let of_kept_attempts = self.ended_runs_ms().fold(0, u64::saturating_add);
-        if self.attempts.len() < KEPT_ATTEMPTS || self.changes_size() {
-            return of_kept_attempts;
-        }
-        // The records of earlier attempts are gone, but the attained service still includes their run times.
-        let size = size_of_gang(&self.spec.gang());
-        let of_all_attempts = self.served.saturating_mul(1000).checked_div(size).unwrap_or(0);
-        of_all_attempts.max(of_kept_attempts)
+        self.ended_runs_ms().fold(self.dropped_runs_ms, u64::saturating_add)
     }
 
-    /// Returns true if its attained service says little about its run time.
-    fn changes_size(&self) -> bool {
-        self.spec.elastic().next().is_some()
-            || self.live_attempt().is_some_and(|live| live.resize.is_some() || !live.before_returns.is_empty())
+    /// Keeps the run times of this many of its oldest attempts, whose records are about to be dropped.
+    pub(super) fn keep_run_times(&mut self, dropped: usize) {
+        let runs = self.attempts.iter().take(dropped).filter_map(run_ms);
+        self.dropped_runs_ms = runs.fold(self.dropped_runs_ms, u64::saturating_add);
     }
 
     /// Returns the part of its `expectedDuration` that the checkpoints of its ended attempts don't cover, in ms. If they
@@ -42,7 +34,7 @@ impl Workload {
     }
 
     fn ended_runs_ms(&self) -> impl Iterator<Item = u64> {
-        self.attempts.iter().filter_map(|attempt| Some(attempt.ended_at?.0.saturating_sub(attempt.running_at?.0)))
+        self.attempts.iter().filter_map(run_ms)
     }
 
     /// Returns by when an attempt has ended if it keeps to its `expectedDuration`, unless that time has passed.
@@ -71,4 +63,9 @@ impl Workload {
         Some(self.declared_end(attempt, now).filter(is_near).map_or(end, |declared| declared.max(end)))
             .filter(|end| *end > now)
     }
+}
+
+/// Returns how long an ended attempt has run.
+fn run_ms(attempt: &Attempt) -> Option<u64> {
+    Some(attempt.ended_at?.0.saturating_sub(attempt.running_at?.0))
 }

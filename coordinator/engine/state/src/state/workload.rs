@@ -14,6 +14,7 @@ use serde::Serialize;
 use super::attempt::Attempt;
 use super::reasons::ReservationHolder;
 use super::timeline::{TimelineEntry, TimelineEvent};
+use crate::level::Level;
 use crate::lifecycle::{LifecycleEvent, Phase};
 
 /// How many attempts of a workload are kept.
@@ -131,6 +132,10 @@ pub struct Workload {
     #[serde(skip)]
     #[n(92, default, level = 8)]
     pub additions: Option<Arc<super::Additions>>,
+    /// The run time of the attempts whose records were dropped, in ms.
+    #[serde(skip)]
+    #[n(93, default, level = 8)]
+    pub dropped_runs_ms: u64,
 }
 
 impl Workload {
@@ -172,6 +177,7 @@ impl Workload {
             claim_cluster: None,
             refusals: None,
             additions: None,
+            dropped_runs_ms: 0,
             tasks: None,
             task: None,
             job: None,
@@ -251,7 +257,7 @@ impl Workload {
     }
 
     /// Adds an attempt. The oldest ones make room.
-    pub(crate) fn begin(&mut self, attempt: Attempt) {
+    pub(crate) fn begin(&mut self, attempt: Attempt, level: Level) {
         self.not_before = None;
         self.claim_cluster = self.wrote_in().cloned();
         // Most workloads have one attempt, and a vector would make room for four.
@@ -260,6 +266,9 @@ impl Workload {
         self.timeline.reserve_exact(ENTRIES_PER_ATTEMPT);
         let extra = self.attempts.len().saturating_sub(KEPT_ATTEMPTS);
         self.clock_attempt(extra);
+        if level >= Level(8) {
+            self.keep_run_times(extra);
+        }
         self.attempts.drain(..extra);
     }
 

@@ -239,6 +239,9 @@ fn gang_without_victims_leaves_the_turn_to_smaller_ones() {
     world.run(1_000);
     world.submit("large", "pool=b w=2x8");
     world.submit_many("small", 2, &format!("pool=b w=1x8 runs={HOUR}"));
+    world.run(1_000);
+    let summary = world.why("small0").summary;
+    assert!(summary.contains("it gets a turn at "), "{summary}");
     world.run_long(24 * HOUR);
     assert_eq!(world.workload("small1").phase, Phase::Succeeded, "{}", world.story());
     world.assert_running("other", 1);

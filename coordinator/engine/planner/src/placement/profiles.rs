@@ -18,10 +18,26 @@ pub(crate) type ProfileId = u32;
 type Profile = (Option<Zone>, Option<Arc<NodeTraits>>);
 
 /// The properties in which the nodes of a profile agree.
-type ProfileKey<'n> = (Option<&'n Zone>, Option<(&'n [Taint], &'n [Taint], Option<&'n String>)>);
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct ProfileKey<'n> {
+    zone: Option<&'n Zone>,
+    traits: Option<TraitsKey<'n>>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct TraitsKey<'n> {
+    taints: &'n [Taint],
+    gpu_taints: &'n [Taint],
+    architecture: Option<&'n String>,
+}
 
 fn key<'n>(zone: &'n Option<Zone>, traits: &'n Option<Arc<NodeTraits>>) -> ProfileKey<'n> {
-    (zone.as_ref(), traits.as_ref().map(|traits| (&traits.taints[..], &traits.gpu_taints[..], traits.labels.get(ARCH))))
+    let traits = traits.as_ref().map(|traits| TraitsKey {
+        taints: &traits.taints,
+        gpu_taints: &traits.gpu_taints,
+        architecture: traits.labels.get(ARCH),
+    });
+    ProfileKey { zone: zone.as_ref(), traits }
 }
 
 /// The profiles of one cluster.

@@ -45,6 +45,16 @@ pub(super) enum Miss {
     },
 }
 
+impl Miss {
+    /// Returns the shortfall if quota that is kept for another gang is in the way.
+    pub(super) fn kept_quota(&self) -> Option<&Shortfall> {
+        match self {
+            Miss::Quota(shortfall) if shortfall.kept > 0 => Some(shortfall),
+            _ => None,
+        }
+    }
+}
+
 impl<'a> Cycle<'a> {
     /// Finds the best place for a gang. It uses the reserved nodes of others only if it fits nowhere else.
     pub(super) fn find_place(

@@ -15,7 +15,6 @@ use super::room::View;
 use crate::quota::admission::{AdmissionRequest, ReservedQuota};
 use crate::quota::ledger::NOTHING;
 use crate::state::planner_memory::PlannerMemory;
-use crate::state::reasons::Shortfall;
 use crate::state::usage::needs;
 use crate::state::{EquivalenceClass, PoolClasses, QueueEntry, QueueKey, Tenant, Workload};
 
@@ -32,11 +31,10 @@ pub(super) struct PoolProgress<'a> {
     pub(super) holder: Option<(QueueKey, bool)>,
     /// The gang that has reserved quota.
     pub(super) first: Option<Uid>,
-    /// The GPUs that it is entitled to, and the unused part of them, as of a number of decisions.
-    gpus: Option<(usize, u64, u64)>,
+    gpus: Option<GpuEntitlement>,
     /// Whether it had a reservation of a GPU model left then.
     pub(super) has_unused_models: bool,
-    /// Whether a gang may fit that its entitlement does not hold.
+    /// True if a queued gang exceeds the pool's entitlement, but might start by borrowing.
     pub(super) wants_more: bool,
     /// The needs of its gangs that have earmarks.
     pub(super) earmarked: Amounts,
@@ -50,6 +48,15 @@ pub(super) struct PoolProgress<'a> {
     pub(super) denied_gpus: u64,
     /// Whether this plan preempts for it. Then it borrows nothing, or the preemption would be refused.
     pub(super) preempts: bool,
+}
+
+/// The GPUs that a pool is entitled to.
+#[derive(Clone, Copy)]
+struct GpuEntitlement {
+    /// The number of the plan's decisions that it includes.
+    as_of_decision: usize,
+    total: u64,
+    unused: u64,
 }
 
 impl<'a> PoolProgress<'a> {
@@ -123,7 +130,7 @@ impl<'a> Cycle<'a> {
         let admission =
             AdmissionRequest { preemptible: Preemptible::No, position: Some(position), end: None, borrows: false };
         let is_ready = |entry: &QueueEntry| {
-            entry.not_before <= Some(self.context.now)
+            entry.is_due(self.context.now)
                 && !self.decisions.placed.contains(&entry.uid)
                 && self.claims.of(entry.uid).is_none()
         };
@@ -139,13 +146,14 @@ impl<'a> Cycle<'a> {
     pub(super) fn entitled_gpus(&mut self, pool: usize) -> (u64, u64) {
         let decisions = self.version();
         let PoolProgress { name, gpus, has_unused_models, .. } = &mut self.pools[pool];
-        gpus.take_if(|(as_of, ..)| *as_of != decisions);
-        let (_, entitled, unused) = *gpus.get_or_insert_with(|| {
+        gpus.take_if(|known| known.as_of_decision != decisions);
+        let GpuEntitlement { total, unused, .. } = *gpus.get_or_insert_with(|| {
             *has_unused_models = self.ledger.has_unused_models(name);
-            let entitled = self.ledger.bound(name, &Resource::Gpu).unwrap_or(u64::MAX);
-            (decisions, entitled, entitled.saturating_sub(self.ledger.will_hold(name, &Resource::Gpu)))
+            let total = self.ledger.bound(name, &Resource::Gpu).unwrap_or(u64::MAX);
+            let unused = total.saturating_sub(self.ledger.will_hold(name, &Resource::Gpu));
+            GpuEntitlement { as_of_decision: decisions, total, unused }
         });
-        (entitled, unused)
+        (total, unused)
     }
 
     /// Returns false if a gang certainly does not fit now. Where most gangs fit, the bound would cost more than their
@@ -221,7 +229,7 @@ impl<'a> Cycle<'a> {
 
     /// Lets a pool take part in the round of quota backfills if a request lacks only reserved quota.
     pub(super) fn note_miss(&mut self, pool: usize, request: &PlacementRequest<'a>, miss: &Miss) {
-        if matches!(miss, Miss::Quota(Shortfall { kept: 1.., .. })) && self.is_quota_backfill(request) {
+        if miss.kept_quota().is_some() && self.is_quota_backfill(request) {
             self.pools[pool].has_quota_backfill = true;
         }
     }

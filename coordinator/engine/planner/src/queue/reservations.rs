@@ -134,7 +134,7 @@ impl<'a> ActiveReservations<'a> {
         for (uid, stored) in remembered {
             let is_ready = |gang: &&Workload| {
                 gang.phase == Phase::Queued
-                    && gang.not_before <= Some(now)
+                    && gang.not_before.is_none_or(|time| time <= now)
                     && !gang.is_dependent()
                     && state.has_data(gang, &stored.cluster)
             };

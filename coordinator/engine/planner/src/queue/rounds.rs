@@ -174,7 +174,7 @@ impl<'a> Rounds<'_, 'a> {
                     Err(miss) => {
                         let pool = &mut step.cycle.pools[queued.pool];
                         pool.wants_more = true;
-                        if let Miss::Quota(Shortfall { resource: Resource::Gpu, kept: 1.., needs, bound, .. }) = miss
+                        if let Some(&Shortfall { resource: Resource::Gpu, needs, bound, .. }) = miss.kept_quota()
                             && bound != QuotaBound::Reservation
                         {
                             pool.excessive_gpus = pool.excessive_gpus.min(needs);

@@ -163,8 +163,7 @@ impl<'a> Turns<'_, 'a> {
         std::iter::from_fn(move || {
             for (position, class) in &mut heads {
                 let gang = state.queue_entry(name, *position)?;
-                let is_ready =
-                    !gang.dependent && gang.not_before <= Some(now) && !self.cycle.decisions.placed.contains(&gang.uid);
+                let is_ready = !gang.dependent && gang.is_due(now) && !self.cycle.decisions.placed.contains(&gang.uid);
                 if !is_ready || class.preemptible == Preemptible::No || self.cycle.usage.queued.is_unplaceable(class) {
                     continue;
                 }
@@ -291,13 +290,15 @@ impl<'a> Turns<'_, 'a> {
             return earmark.is_turn.then_some(earmark.until);
         }
         let pool = self.cycle.pool_index(&gang.class.pool).filter(|_| state.level >= Level(8))?;
-        let applicant = self.applicants(pool).next().filter(|applicant| applicant.gang.uid == gang.uid)?;
+        let applicants = Vec::from_iter(self.applicants(pool));
+        let position = applicants.iter().position(|applicant| applicant.gang.uid == gang.uid)?;
+        let applicant = &applicants[position];
         let request = self.cycle.request(gang).ok()?;
         let balances = self.cycle.next_balances();
         let time = |decision: u64| next_decision(now).plus(decision * INTERVAL_MS);
         let mut search = |decision: u64| {
             let later = balances.at(time(decision));
-            self.can_pay(&later, &applicant).then(|| self.victims_of_turn(&request, &applicant, &later, surveys))?
+            self.can_pay(&later, &applicants[0]).then(|| self.victims_of_turn(&request, applicant, &later, surveys))?
         };
         // A pool that waits only falls further behind, so the first decision that finds victims is bisected.
         let mut range = 0..EXPLAINED_DECISIONS;
@@ -307,6 +308,15 @@ impl<'a> Turns<'_, 'a> {
             match search(middle) {
                 Some(set) => (found, range.end) = (set, middle),
                 None => range.start = middle + 1,
+            }
+        }
+        // A larger gang before it gets that turn, unless it finds no victims.
+        let later = balances.at(time(range.end));
+        for larger in &applicants[..position] {
+            if let Ok(request) = self.cycle.request(larger.gang)
+                && self.victims_of_turn(&request, larger, &later, surveys).is_some()
+            {
+                return None;
             }
         }
         Some(time(range.end)).max(found.protected_until())

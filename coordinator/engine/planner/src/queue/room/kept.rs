@@ -45,8 +45,7 @@ impl Rooms<'_> {
         targets: &mut TargetClusters<'_>,
         earlier: &KeptRoom,
     ) -> KeptRoom {
-        let new = || FamilyRooms::new(self.state, targets, class, position);
-        let FamilyRooms { shapes, rooms } = self.families.entry(Arc::as_ptr(&class.family)).or_insert_with(new);
+        let FamilyRooms { shapes, rooms } = self.families.get_or_add(self.state, targets, class, position);
         let mut sources = BTreeMap::new();
         for (cluster, shape) in shapes.iter().filter(|(_, shape)| shape.filters.is_none()) {
             let health = targets.at(*cluster).health_version().clone();

@@ -224,16 +224,28 @@ struct FamilyRooms {
     rooms: [Option<(usize, Room)>; 4],
 }
 
-impl FamilyRooms {
-    fn new(state: &State, targets: &TargetClusters<'_>, class: &EquivalenceClass, position: QueueKey) -> Self {
-        Self { shapes: shapes(state, targets, class, position).unwrap_or_default(), rooms: Default::default() }
+#[derive(Default)]
+struct Families(BTreeMap<*const Family, FamilyRooms>);
+
+impl Families {
+    fn get_or_add(
+        &mut self,
+        state: &State,
+        targets: &TargetClusters<'_>,
+        class: &EquivalenceClass,
+        position: QueueKey,
+    ) -> &mut FamilyRooms {
+        self.0.entry(Arc::as_ptr(&class.family)).or_insert_with(|| FamilyRooms {
+            shapes: shapes(state, targets, class, position).unwrap_or_default(),
+            rooms: Default::default(),
+        })
     }
 }
 
 /// The rooms of all families during a plan.
 pub(crate) struct Rooms<'a> {
     state: &'a State,
-    families: BTreeMap<*const Family, FamilyRooms>,
+    families: Families,
     matched: u64,
     /// The number of nodes in all rooms that were made. Equal nodes count once.
     pub(super) visited_nodes: u64,
@@ -241,7 +253,7 @@ pub(crate) struct Rooms<'a> {
 
 impl<'a> Rooms<'a> {
     pub(crate) fn new(state: &'a State) -> Self {
-        Self { state, families: BTreeMap::new(), matched: 0, visited_nodes: 0 }
+        Self { state, families: Families::default(), matched: 0, visited_nodes: 0 }
     }
 
     /// Returns the last bound on free capacity, if there is one. It still holds, because that only shrinks.
@@ -250,13 +262,13 @@ impl<'a> Rooms<'a> {
     }
 
     pub(super) fn last_free_with_version(&self, class: &EquivalenceClass) -> Option<(usize, &Room)> {
-        let (version, room) = self.families.get(&Arc::as_ptr(&class.family))?.rooms[View::Free.index()].as_ref()?;
+        let (version, room) = self.families.0.get(&Arc::as_ptr(&class.family))?.rooms[View::Free.index()].as_ref()?;
         Some((*version, room))
     }
 
     /// Drops the bounds on free capacity, because a dropped claim may have added to it.
     pub(super) fn forget_free(&mut self) {
-        self.families.values_mut().for_each(|family| family.rooms[View::Free.index()] = None);
+        self.families.0.values_mut().for_each(|family| family.rooms[View::Free.index()] = None);
     }
 
     /// Returns the room for the queued workload of this class and position. It is made anew for each `version`.
@@ -267,8 +279,7 @@ impl<'a> Rooms<'a> {
         view: View<'_, '_>,
         version: usize,
     ) -> &Room {
-        let new = || FamilyRooms::new(self.state, targets, class, position);
-        let FamilyRooms { shapes, rooms } = self.families.entry(Arc::as_ptr(&class.family)).or_insert_with(new);
+        let FamilyRooms { shapes, rooms } = self.families.get_or_add(self.state, targets, class, position);
         let known = &mut rooms[view.index()];
         known.take_if(|(made_from, _)| *made_from != version);
         let (_, room) = known.get_or_insert_with(|| {

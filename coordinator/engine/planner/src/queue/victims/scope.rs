@@ -178,7 +178,9 @@ impl Offers {
             let is_wanted = move |right: Right| right.is_conditional() == is_conditional;
             (0..).zip(&all).filter(move |(_, right)| right.is_some_and(is_wanted)).map(|(index, _)| index)
         };
-        let mut in_order: Vec<u32> = with(true).chain(with(false)).collect();
+        let conditional = with(true);
+        let unconditional = with(false);
+        let mut in_order: Vec<u32> = conditional.chain(unconditional).collect();
         let offers = Self { in_order: vec![], rights: all, turns, places };
         let offer = |index: &u32| offers.of(&candidates.all[*index as usize]);
         // For most gangs the candidates are in order already.

@@ -1,8 +1,5 @@
 //! `tidewater backup`: saves all data of the coordinators to a file.
 
-use std::fs::{File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -48,7 +45,8 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
         return out.bytes(&bytes);
     }
     let file = args.file.display();
-    write_whole(&args.file, &bytes).with_context(|| format!("can't write {file}"))?;
+    // Specifications may contain secrets.
+    protocol::private_file::write(&args.file, &bytes).with_context(|| format!("can't write {file}"))?;
     out.object(&contents, || format!("{file}: {}\n", summarize(&contents)))
 }
 
@@ -92,45 +90,4 @@ pub fn summarize(contents: &BackupSummary) -> String {
         "log entry {index}, {taken_at}: workloads {queued} queued, {live} live, {ended} ended; clusters {clusters}; pools {pools}; data \
          locations {data_locations}"
     )
-}
-
-/// Writes a file under a temporary name and renames it once it is durable, so that an incomplete
-/// backup never has the final name.
-fn write_whole(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut name = path.file_name().ok_or(io::ErrorKind::IsADirectory)?.to_owned();
-    name.push(".unfinished");
-    let unfinished = path.with_file_name(name);
-    let written = write(&unfinished, bytes).and_then(|()| std::fs::rename(&unfinished, path));
-    if written.is_err() {
-        // The first error is the one to report.
-        let _ = std::fs::remove_file(&unfinished);
-        return written;
-    }
-    let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(directory)?.sync_all()
-}
-
-fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    // Specifications may contain secrets.
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
-    file.write_all(bytes)?;
-    file.sync_all()
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used)]
-    use super::*;
-
-    #[test]
-    fn file_is_replaced_atomically() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("backup");
-        write_whole(&path, b"first").unwrap();
-        write_whole(&path, b"second").unwrap();
-        assert_eq!(std::fs::read(&path).unwrap(), b"second");
-        assert!(write_whole(dir.path(), b"third").is_err(), "a folder is no file");
-        assert!(write_whole(&path.join("below"), b"third").is_err());
-        assert_eq!(std::fs::read_dir(&dir).unwrap().count(), 1, "nothing else is left");
-    }
 }

@@ -30,7 +30,8 @@ pub async fn provision(federation: &Federation) -> anyhow::Result<Vec<Framework>
         outcome.with_context(|| format!("{framework} could not be set up"))?;
         anyhow::Ok((framework, began.elapsed()))
     };
-    let wanted = [Framework::Ray, Framework::Spark].into_iter().filter(|each| agent.cluster.frameworks.contains(each));
+    let wanted =
+        Framework::ALL.into_iter().filter(|each| *each != Framework::Batch && agent.cluster.frameworks.contains(each));
     // pip uses only one core.
     for (framework, took) in try_join_all(wanted.map(install)).await? {
         if took > Duration::from_secs(2) {

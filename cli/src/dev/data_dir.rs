@@ -47,9 +47,7 @@ pub fn write_kubeconfig(dir: &Path, server: &str) -> anyhow::Result<PathBuf> {
          - name: dev\n  user: {{}}\n"
     );
     let path = dir.join("kubeconfig");
-    let half = dir.join("kubeconfig.half");
-    std::fs::write(&half, text)
-        .and_then(|()| std::fs::rename(&half, &path))
+    protocol::atomic_file::replace(&path, 0o666, text.as_bytes())
         .with_context(|| format!("can't write {}: check that its directory has space", path.display()))?;
     Ok(path)
 }

@@ -100,7 +100,7 @@ pub struct Nodes {
 }
 
 fn all_frameworks() -> Vec<Framework> {
-    vec![Framework::Ray, Framework::Spark, Framework::Batch]
+    Framework::ALL.into()
 }
 
 impl Fleet {

@@ -55,20 +55,20 @@ impl StateSnapshot {
     }
 
     /// Returns the encoded state if the snapshot has this format.
-    fn state(bytes: &[u8], format: u16) -> Result<Vec<u8>, String> {
-        let snapshot: StateSnapshot = decode_record(bytes).map_err(|e| e.to_string())?;
+    fn state(bytes: &[u8], format: u16) -> Result<Vec<u8>, BadSnapshot> {
+        let snapshot: StateSnapshot = decode_record(bytes).map_err(|cause| BadSnapshot::Undecodable(cause.into()))?;
         if snapshot.format != format {
-            return Err(format!("its format is {} and not {format}: start the version that wrote it", snapshot.format));
+            return Err(BadSnapshot::Format { found: snapshot.format, expected: format });
         }
         if crc32fast::hash(&snapshot.state) != snapshot.hash {
-            return Err("the checksum of the snapshot's state is wrong".into());
+            return Err(BadSnapshot::Checksum);
         }
         Ok(snapshot.state)
     }
 }
 
 pub(super) fn read_snapshot(index: LogIndex, bytes: &[u8]) -> Result<State, Fatal> {
-    let state = StateSnapshot::state(bytes, SNAPSHOT_FORMAT);
+    let state = StateSnapshot::state(bytes, SNAPSHOT_FORMAT).map_err(|error| error.to_string());
     let state = state.and_then(|state| decode_record(&state).map_err(|e| e.to_string()));
     state.map_err(|cause| Fatal::Unreadable { index, cause })
 }
@@ -83,13 +83,25 @@ fn encode_into(mut buffer: Vec<u8>, state: &State) -> Result<Vec<u8>, CodecError
     Ok(StateSnapshot::of(buffer))
 }
 
+/// Why a snapshot can't be read.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum BadSnapshot {
+    #[error("its format is {found} and not {expected}: start the version that wrote it")]
+    Format { found: u16, expected: u16 },
+    #[error("the checksum of the snapshot's state is wrong")]
+    Checksum,
+    #[error(transparent)]
+    Undecodable(Box<dyn std::error::Error + Send + Sync>),
+}
+
 /// Converts a snapshot of version 0.1.0. `renew` converts the state in it.
 pub(crate) fn renew_snapshot(
     bytes: &[u8],
     renew: impl FnOnce(&[u8]) -> Result<Vec<u8>, record::Fault>,
-) -> Result<Vec<u8>, String> {
-    let state = renew(&StateSnapshot::state(bytes, POSITIONAL_FORMAT)?).map_err(|e| e.to_string())?;
-    decode_record::<State>(&state).map_err(|e| e.to_string())?;
+) -> Result<Vec<u8>, BadSnapshot> {
+    let state = renew(&StateSnapshot::state(bytes, POSITIONAL_FORMAT)?)
+        .map_err(|cause| BadSnapshot::Undecodable(cause.into()))?;
+    decode_record::<State>(&state).map_err(|cause| BadSnapshot::Undecodable(cause.into()))?;
     Ok(StateSnapshot::of(state))
 }
 

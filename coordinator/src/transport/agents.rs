@@ -44,13 +44,12 @@ impl AgentLink {
     }
 
     /// Opens a stream with this purpose.
-    pub(super) async fn open(&self, opening: &Opening) -> Result<(SendStream, RecvStream), String> {
+    pub(super) async fn open(&self, opening: &Opening) -> Result<(SendStream, RecvStream), StreamError> {
         let opened = tokio::time::timeout(STREAM_TIMEOUT, self.connection.open_bi()).await;
-        let opened =
-            opened.map_err(|_| "all streams to its agent are in use: close some logs, or upgrade that agent")?;
-        let (mut send, receive) = opened.map_err(|e| e.to_string())?;
-        send.set_priority(protocol::quic::BULK_PRIORITY).map_err(|e| e.to_string())?;
-        write_frame(&mut send, opening).await.map_err(|e| e.to_string())?;
+        let opened = opened.map_err(|_| StreamError::AllInUse)?;
+        let (mut send, receive) = opened?;
+        send.set_priority(protocol::quic::BULK_PRIORITY)?;
+        write_frame(&mut send, opening).await.map_err(|cause| StreamError::Write(cause.into()))?;
         Ok((send, receive))
     }
 
@@ -142,7 +141,8 @@ pub async fn read_log(link: AgentLink, request: LogRequest, chunks: mpsc::Sender
     let mut unfinished =
         Unfinished((chunks.max_capacity() > 1).then(|| chunks.clone().try_reserve_owned().ok()).flatten());
     let read = async {
-        let (mut send, mut receive) = link.open(&Opening::Log(request)).await.map_err(LogFailure::Interrupted)?;
+        let (mut send, mut receive) =
+            link.open(&Opening::Log(request)).await.map_err(|error| LogFailure::Interrupted(error.to_string()))?;
         send.finish().map_err(|error| LogFailure::Interrupted(error.to_string()))?;
         // This gathers what has arrived, where a chunk of the stream would be a single packet.
         let mut packets = [const { Bytes::new() }; PACKETS_PER_CHUNK];
@@ -162,4 +162,17 @@ pub async fn read_log(link: AgentLink, request: LogRequest, chunks: mpsc::Sender
         let _ = chunks.send(Err(error)).await;
     }
     unfinished.0 = None;
+}
+
+/// Why no stream to an agent can be opened.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StreamError {
+    #[error("all streams to its agent are in use: close some logs, or upgrade that agent")]
+    AllInUse,
+    #[error(transparent)]
+    Connection(#[from] quinn::ConnectionError),
+    #[error(transparent)]
+    Closed(#[from] quinn::ClosedStream),
+    #[error(transparent)]
+    Write(Box<dyn std::error::Error + Send + Sync>),
 }

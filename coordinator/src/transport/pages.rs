@@ -12,7 +12,8 @@ use crate::handle::{PageConnection, PageError};
 /// # Errors
 /// Returns the reason why there is no connection.
 pub async fn open_page(link: AgentLink, request: PageRequest) -> Result<PageConnection, PageError> {
-    let (send, receive) = link.open(&Opening::Page(request)).await.map_err(PageError::NoAgent)?;
+    let (send, receive) =
+        link.open(&Opening::Page(request)).await.map_err(|error| PageError::NoAgent(error.to_string()))?;
     let mut bytes = BytesBothWays::new(send, receive);
     match read_frame::<PageAnswer>(bytes.received()).await {
         Ok(Some(PageAnswer::Opened { token, protocol })) => {

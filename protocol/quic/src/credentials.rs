@@ -1,7 +1,6 @@
 //! The certificate with which this end proves its identity. It can be renewed while connections use
 //! it: new ones use the new certificate, and open ones continue.
 
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, RwLock};
 use std::time::SystemTime;
@@ -14,10 +13,10 @@ use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
-use super::TlsError;
-use super::identity::{Holder, IdentityError};
-use super::tls::{bad_file, provider, setup};
-use super::trust::{self, is_issued_by, read_cas, read_certificates};
+use crate::TlsError;
+use crate::identity::{Holder, IdentityError};
+use crate::tls::{bad_file, provider, setup};
+use crate::trust::{self, is_issued_by, read_cas, read_certificates};
 
 /// The file with the certificate in the folder of an identity.
 const CERTIFICATE_FILE: &str = "cert.pem";
@@ -142,10 +141,7 @@ impl Credentials {
         if PrivateKeyDer::from_pem_file(folder.join(KEY_FILE)).is_ok_and(|key| key != self.own.key) {
             return Ok(());
         }
-        let half = folder.join("cert.pem.half");
-        let mut file = std::fs::File::create(&half)?;
-        file.write_all(pem.as_bytes()).and_then(|()| file.sync_all())?;
-        std::fs::rename(half, folder.join(CERTIFICATE_FILE))
+        protocol_types::atomic_file::replace(&folder.join(CERTIFICATE_FILE), 0o666, pem.as_bytes())
     }
 
     /// Returns the source of the certificate for connections to this end.

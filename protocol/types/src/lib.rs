@@ -7,6 +7,7 @@
 
 pub mod access;
 pub mod api;
+pub mod atomic_file;
 pub mod autoscaling;
 pub mod budget;
 pub mod capacity;
@@ -35,6 +36,7 @@ pub mod progress;
 pub mod readings;
 pub mod resources;
 mod schema;
+pub mod seeds;
 pub mod selector;
 pub mod sku;
 pub mod text;

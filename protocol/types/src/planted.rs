@@ -60,6 +60,8 @@ pub fn take_rare_paths(paths: Option<RarePaths>) {
 /// them once in `every` opportunities.
 #[cfg(feature = "planted")]
 pub fn takes(path: &str, every: u64) -> bool {
+    use crate::seeds::mix;
+
     let Some(paths) = PATHS.get() else { return false };
     let name = path
         .bytes()
@@ -77,14 +79,4 @@ pub fn takes(path: &str, every: u64) -> bool {
 #[inline(always)]
 pub const fn takes(_path: &str, _every: u64) -> bool {
     false
-}
-
-/// The finaliser of SplitMix64 (Steele, Lea, Flood: Fast Splittable Pseudorandom Number Generators,
-/// 2014).
-#[cfg(feature = "planted")]
-fn mix(seed: u64) -> u64 {
-    let mut z = seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    z ^ (z >> 31)
 }

@@ -1,8 +1,6 @@
 //! Writes files with private keys.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io;
 use std::path::Path;
 
 /// Writes a file that only its owner can read. It is complete and on disk, or does not exist.
@@ -10,10 +8,23 @@ use std::path::Path;
 /// # Errors
 /// The file or its folder can't be written.
 pub fn write(file: &Path, bytes: &[u8]) -> io::Result<()> {
-    let unfinished = file.with_extension("half");
-    let mut out = OpenOptions::new().create(true).write(true).truncate(true).mode(0o600).open(&unfinished)?;
-    out.write_all(bytes)?;
-    out.sync_all()?;
-    fs::rename(&unfinished, file)?;
-    file.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
+    crate::atomic_file::replace(file, 0o600, bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn file_is_replaced_atomically() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("backup");
+        write(&path, b"first").unwrap();
+        write(&path, b"second").unwrap();
+        assert_eq!(std::fs::read(&path).unwrap(), b"second");
+        assert!(write(dir.path(), b"third").is_err(), "a folder is no file");
+        assert!(write(&path.join("below"), b"third").is_err());
+        assert_eq!(std::fs::read_dir(&dir).unwrap().count(), 1, "nothing else is left");
+    }
 }

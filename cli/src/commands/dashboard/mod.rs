@@ -9,17 +9,19 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use protocol::ids::WorkloadKey;
+use protocol::workload::Framework;
 use tidewater_client::{Client, DashboardConnection};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-pub(super) use self::state::may_come_back;
 use super::enter::WorkloadArg;
 use crate::args::Global;
 use crate::exit::Failure;
 use crate::render::{Out, progress};
 use crate::server::{PATIENCE_TO_READ, connect};
 use crate::shutdown::ShutdownSignal;
+
+pub(super) use self::state::may_come_back;
 
 /// The time that a dashboard has to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -90,11 +92,8 @@ async fn connect_and_check(client: &Client, key: &WorkloadKey) -> anyhow::Result
 
 /// Returns the name of a framework's dashboard.
 fn page_name(framework: &str) -> &'static str {
-    match framework {
-        "ray" => "Ray's dashboard",
-        "spark" => "Spark's UI",
-        _ => "the dashboard",
-    }
+    let known = Framework::ALL.into_iter().find(|known| known.to_string() == framework);
+    known.and_then(Framework::dashboard_name).unwrap_or("the dashboard")
 }
 
 #[cfg(test)]

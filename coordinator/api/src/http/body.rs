@@ -124,14 +124,6 @@ impl RequestBody {
         self.up_to(MAX_BODY)
     }
 
-    pub(crate) fn contains(&self, part: &str) -> bool {
-        self.text().is_some_and(|text| text.contains(part))
-    }
-
-    pub(crate) fn is_utf_16(&self) -> bool {
-        self.bytes.as_ref().is_ok_and(|bytes| matches!(bytes[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]))
-    }
-
     /// Returns the text of a body in YAML.
     pub(crate) fn yaml(&self) -> Option<&str> {
         (self.format == Ok(BodyFormat::Yaml)).then(|| self.text()).flatten()

@@ -120,9 +120,7 @@ fn other_container(pod: &Value, name: &str) -> Result<Option<String>, ApiError> 
         ["containers", "initContainers"].map(|list| pod["spec"][list].as_array().map_or(&[][..], Vec::as_slice));
     let names: Vec<&str> = containers.iter().chain(first).filter_map(|container| container["name"].as_str()).collect();
     match names.iter().position(|own| *own == name) {
-        Some(index) if index == main_container(containers, pod["metadata"]["labels"]["spark-role"].as_str()) => {
-            Ok(None)
-        }
+        Some(index) if index == main_container(pod) => Ok(None),
         Some(_) => Ok(Some(name.to_owned())),
         None if name == MAIN_CONTAINER => Ok(None),
         None => Err(ApiError::Malformed(format!(

@@ -98,7 +98,7 @@ fn parse<T: Message + Default + serde::de::DeserializeOwned>(body: &RequestBody)
 fn answer(review: usize, spec: impl Serialize, status: Value) -> Response {
     let (api_version, kind, _) = REVIEWS[review];
     let mut object = json!({"apiVersion": api_version, "kind": kind, "metadata": {}, "spec": spec, "status": status});
-    super::patch::remove_nulls(&mut object);
+    protocol::kubernetes::remove_nulls(&mut object);
     json_response(StatusCode::CREATED, object.to_string())
 }
 

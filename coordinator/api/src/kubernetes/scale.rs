@@ -11,7 +11,7 @@ use super::document::parse_object;
 use super::format::json_response;
 use super::kinds::Store;
 use super::object::{metadata_text, name_of};
-use super::patch::Patch;
+use super::patch::{Patch, PatchError};
 use super::read::existing;
 use super::write::{ROUNDS, lost_race, store};
 use crate::body::RequestBody;
@@ -34,11 +34,11 @@ pub async fn patch(call: &Call, body: &RequestBody) -> Result<Response, ApiError
     change(call, |mut scale| patch.apply(&mut scale).map(|()| scale)).await
 }
 
-async fn change(call: &Call, edit: impl Fn(Value) -> Result<Value, String>) -> Result<Response, ApiError> {
+async fn change(call: &Call, edit: impl Fn(Value) -> Result<Value, PatchError>) -> Result<Response, ApiError> {
     let invalid = |field, problem| call.kind.invalid_field(&call.name, field, problem);
     for _ in 0..ROUNDS {
         let current = existing(call).await?;
-        let sent = edit(scale_of(call, &current.0)?).map_err(|problem| invalid("patch", problem))?;
+        let sent = edit(scale_of(call, &current.0)?).map_err(|problem| invalid("patch", problem.to_string()))?;
         check_preconditions(call, &current.0, metadata_text(&sent, "uid"), metadata_text(&sent, "resourceVersion"))?;
         // Typed clients omit 0.
         let replicas = Some(&sent["spec"]["replicas"]).filter(|count| !count.is_null()).map_or(Some(0), Value::as_u64);

@@ -124,7 +124,7 @@ pub(super) fn check_has_logs(workload: &Workload) -> Result<(), ApiError> {
 fn check_worker(workload: &Workload, attempt: &Attempt, worker: Option<u32>) -> Result<(), ApiError> {
     let count = numbered_workers(workload, attempt);
     // An executor that replaces another gets the next number.
-    if workload.spec.framework() == Ok(Framework::Spark) || worker.is_none_or(|worker| worker < count) {
+    if workload.spec.framework().is_ok_and(Framework::has_driver) || worker.is_none_or(|worker| worker < count) {
         return Ok(());
     }
     let subject = format!("attempt {} of workload {}", attempt.number, workload.key);

@@ -97,8 +97,8 @@ pub fn bars(title: &str, labels: &[String], series: &[Series<'_>]) -> Markup {
 }
 
 /// Renders one small line from 0 to `max`.
-pub fn spark(label: &str, values: &[Option<f64>], max: f64) -> Markup {
-    html! { span.spark { (canvas(label, values.len(), &html! { path.held d=(steps(values, max.max(1.0))) {} })) } }
+pub fn sparkline(label: &str, values: &[Option<f64>], max: f64) -> Markup {
+    html! { span.sparkline { (canvas(label, values.len(), &html! { path.held d=(steps(values, max.max(1.0))) {} })) } }
 }
 
 #[cfg(test)]

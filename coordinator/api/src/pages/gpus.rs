@@ -20,9 +20,9 @@ pub fn section(history: &GpuHistory) -> Markup {
                 td.nowrap { (gpu.node) }
                 td.num { (gpu.device) }
                 td.num { (gpu.mean_percent().unwrap_or(0)) "%" }
-                td.wide { (chart::spark("Activity", &Vec::from_iter(gpu.activity_percent.iter().map(|one| one.map(f64::from))), 100.0)) }
+                td.wide { (chart::sparkline("Activity", &Vec::from_iter(gpu.activity_percent.iter().map(|one| one.map(f64::from))), 100.0)) }
                 td.num.nowrap { (gpu.peak_mib().map_or("unknown".into(), |mib| format!("{:.1} GiB", f64::from(mib) / 1024.0))) }
-                td.wide { (chart::spark("Memory", &Vec::from_iter(gpu.memory_used_mib.iter().map(|one| one.map(f64::from))), most_mib.into())) }
+                td.wide { (chart::sparkline("Memory", &Vec::from_iter(gpu.memory_used_mib.iter().map(|one| one.map(f64::from))), most_mib.into())) }
             }
         }
     };

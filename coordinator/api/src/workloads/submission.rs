@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use crate::Api;
-use crate::body::RequestBody;
+use crate::body::{CheckedList, RequestBody};
 use crate::errors::ApiError;
 
 /// The kinds of a list.
@@ -68,55 +68,73 @@ impl Head {
 
 /// Reads a submission. `namespace` is that of the request's path.
 pub async fn read(api: &Api, body: RequestBody, namespace: Option<&Namespace>) -> Result<Submitted, ApiError> {
-    let single_error = match (!body.is_large() && !body.contains("List")).then(|| single(&body)) {
-        Some(Ok(single)) if !needs_text_warnings(&body) => return Ok(single),
-        tried => tried.and_then(Result::err),
-    };
+    // Most submissions are one small workload, which is not worth a change of threads.
+    if !body.is_large()
+        && let Ok(single) = single(&body)
+        && !needs_text_warnings(&body)
+    {
+        return Ok(single);
+    }
     let namespace = namespace.cloned();
-    let read = move |catalog: &Catalog, single_error| {
+    let read = move |catalog: &Catalog| {
         let namespace = namespace.as_ref().map(|name| (name, "the namespace in the path"));
-        read_any(&body, Context { namespace, models: None, catalog: Some(catalog) }, single_error)
+        read_any(&body, Context { namespace, models: None, catalog: Some(catalog) })
     };
+    // The fleet's own kinds take a read of the state, so they are fetched only if the built-in ones don't suffice.
     let with_built_in = move || {
         let catalog = Catalog::default();
-        (read(&catalog, single_error), catalog.has_missed().then_some(read))
+        (read(&catalog), catalog.has_missed().then_some(read))
     };
     match api.compute(with_built_in).await? {
         (result, None) => result,
         (_, Some(read)) => {
             let catalog = super::admission::fleet_catalog(api).await?;
-            api.compute(move || read(&catalog, None)).await?
+            api.compute(move || read(&catalog)).await?
         }
     }
 }
 
-/// Tries each form at most once. The parser of a wrong form stops at the first field that it doesn't know.
-fn read_any(body: &RequestBody, context: Context<'_>, single_error: Option<ApiError>) -> Result<Submitted, ApiError> {
+fn read_any(body: &RequestBody, context: Context<'_>) -> Result<Submitted, ApiError> {
     let checked = body.check_list()?;
-    if needs_text_warnings(body) {
-        return read_as_file(checked.bytes, context);
+    match read_plain(body, &checked) {
+        Ok(Some(submitted)) => Ok(submitted),
+        Err(error) if !is_repeat(&error) => Err(error),
+        _ => read_as_file(checked.bytes, context),
     }
+}
+
+/// Reads a single document that has only workloads with names. Returns `None` for any other body.
+fn read_plain(body: &RequestBody, checked: &CheckedList<'_>) -> Result<Option<Submitted>, ApiError> {
+    if needs_text_warnings(body) {
+        return Ok(None);
+    }
+    // Long lists are parsed only once. For other bodies this stops at the first unknown field.
     let list_error = match checked.parse_workloads::<List>() {
         Ok(List { kind, mut items, .. }) if LISTS.contains(&kind.as_str()) => {
             reread_yaml(body, &mut items);
-            return Ok(Submitted::List(items.into_iter().map(Entry::from).collect()));
+            return Ok(Some(Submitted::List(items.into_iter().map(Entry::from).collect())));
         }
         other => other.err(),
     };
-    single_error.map_or_else(|| single(body), Err).or_else(|single_error| match (checked.parse::<Head>(), list_error) {
-        (Ok(head), _) if !head.is_plain() => read_as_file(checked.bytes, context),
-        (head, list_error)
-            if head.as_ref().err().into_iter().chain(&list_error).chain([&single_error]).any(is_repeat) =>
-        {
-            read_as_file(checked.bytes, context)
-        }
-        (Err(_), _) if body.text().is_some_and(has_better_errors_as_file) => read_as_file(checked.bytes, context),
-        (Ok(head), Some(error)) if head.is_list() => Err(error),
-        // Several documents and UTF-16 are read only as a file.
-        (Err(_), _) if body.contains("\n---") || body.is_utf_16() => read_as_file(checked.bytes, context),
-        (Err(_), Some(error)) if body.contains("\"items\"") || body.contains("items:") => Err(error),
-        _ => Err(single_error),
-    })
+    let is_list = match checked.parse::<Head>() {
+        Ok(head) if head.is_plain() => head.is_list(),
+        Ok(_) => return Ok(None),
+        Err(error) if is_repeat(&error) || looks_like_file(checked.bytes) => return Ok(None),
+        // The body is malformed either way. This only chooses the parser whose error says more.
+        Err(_) => body.text().is_some_and(|text| text.contains("\"items\"") || text.contains("items:")),
+    };
+    match list_error {
+        Some(error) if is_list => Err(error),
+        _ => single(body).map(Some),
+    }
+}
+
+/// Returns true if a body that is no single valid document should go to the reader of files. Only that reads UTF-16 and
+/// several documents, and it has the better errors for invisible characters and Kubernetes manifests.
+fn looks_like_file(body: &[u8]) -> bool {
+    let Ok(text) = std::str::from_utf8(body) else { return matches!(body, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) };
+    let mut words = text.split(|letter: char| !letter.is_ascii_alphanumeric());
+    text.contains("\n---") || manifest::has_invisible(text) || (!text.contains(API_VERSION) && words.any(is_native))
 }
 
 /// Returns true if the direct parsers might pass over something that only the reader of files reports.
@@ -126,12 +144,6 @@ fn needs_text_warnings(body: &RequestBody) -> bool {
         Some(text) => !text.contains("items:") && (manifest::has_invisible(text) || text.contains("<<:")),
         None => body.text().is_some_and(|text| text.contains("\"manifest\"") && json_repeats_key(text.as_bytes())),
     }
-}
-
-/// Returns true for a text whose syntax error would be hidden by complaints that it is no workload.
-fn has_better_errors_as_file(text: &str) -> bool {
-    let mut words = text.split(|letter: char| !letter.is_ascii_alphanumeric());
-    manifest::has_invisible(text) || (!text.contains(API_VERSION) && words.any(is_native))
 }
 
 /// Returns true if a parser stopped at a repeated key. Serde has no type for this error.

@@ -2,6 +2,7 @@
 
 use ::raft::{Config, ReadOnlyOption};
 use protocol::ids::ReplicaId;
+use protocol::seeds::mix;
 
 use crate::raft::wire::MAX_PROPOSAL_BYTES;
 
@@ -95,25 +96,25 @@ impl DriverConfig {
     }
 
     /// Checks what Raft itself does not check.
-    pub(super) fn check(&self, store: ReplicaId) -> Result<(), String> {
+    pub(super) fn check(&self, store: ReplicaId) -> Result<(), ConfigError> {
         let voters = self.sorted_voters();
         if voters.contains(&ReplicaId(0)) || voters.windows(2).any(|pair| pair[0] == pair[1]) {
-            return Err(format!("voters {voters:?} must be distinct and not 0"));
+            return Err(ConfigError::Voters(voters));
         }
         if !voters.contains(&self.id) {
-            return Err(format!("replica {} is not among the voters {voters:?}", self.id));
+            return Err(ConfigError::NoVoter { own: self.id, voters });
         }
         if store != self.id {
-            return Err(format!("the log store belongs to replica {store}, but this is replica {}", self.id));
+            return Err(ConfigError::OtherStore { store, own: self.id });
         }
         if self.limits.max_proposal_bytes > MAX_PROPOSAL_BYTES {
-            return Err(format!("proposals may have at most {MAX_PROPOSAL_BYTES} bytes"));
+            return Err(ConfigError::ProposalSize);
         }
         if let ElectionTimeout::Fixed(ticks) = self.election_timeout
             && !(self.election_ticks..2 * self.election_ticks).contains(&ticks)
         {
             let to = 2 * self.election_ticks;
-            return Err(format!("a fixed election timeout of {ticks} ticks is not in {}..{to}", self.election_ticks));
+            return Err(ConfigError::ElectionTimeout { ticks, allowed: self.election_ticks..to });
         }
         Ok(())
     }
@@ -153,11 +154,17 @@ impl DriverConfig {
     }
 }
 
-/// The finaliser of SplitMix64 (Steele, Lea, Flood: Fast Splittable Pseudorandom Number Generators,
-/// 2014). It spreads similar seeds.
-fn mix(seed: u64) -> u64 {
-    let mut z = seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    z ^ (z >> 31)
+/// A setting with which a replica can't start.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ConfigError {
+    #[error("voters {0:?} must be distinct and not 0")]
+    Voters(Vec<ReplicaId>),
+    #[error("replica {own} is not among the voters {voters:?}")]
+    NoVoter { own: ReplicaId, voters: Vec<ReplicaId> },
+    #[error("the log store belongs to replica {store}, but this is replica {own}")]
+    OtherStore { store: ReplicaId, own: ReplicaId },
+    #[error("proposals may have at most {MAX_PROPOSAL_BYTES} bytes")]
+    ProposalSize,
+    #[error("a fixed election timeout of {ticks} ticks is not in {allowed:?}")]
+    ElectionTimeout { ticks: usize, allowed: std::ops::Range<usize> },
 }

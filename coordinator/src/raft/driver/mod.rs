@@ -84,7 +84,7 @@ impl Driver {
     /// Starts a replica on its store. An empty store gets the configured voters; any other must
     /// have the same ones, unless it is that of a single replica (`growth`).
     pub fn open(config: DriverConfig, mut store: Store) -> Result<Driver, OpenError> {
-        config.check(store.replica()).map_err(OpenError::Config)?;
+        config.check(store.replica()).map_err(|error| OpenError::Config(error.to_string()))?;
         let voters = growth::initial_voters(&config, &store)?;
         store.record_start(voters)?;
         let applied = store.snapshot_index();

@@ -6,7 +6,9 @@
 mod defined;
 mod launcher;
 mod pod;
+mod ray;
 mod schema;
+mod spark;
 mod template;
 
 use k8s_openapi::api::batch::v1::Job;
@@ -15,25 +17,12 @@ use k8s_openapi::api::resource::v1::ResourceClaimTemplate;
 use protocol::kinds::{Hook, kind_of};
 use protocol::kubernetes::{is_label_key, is_label_value};
 use protocol::workload::{
-    Controls, Framework, SparkSpec, SpecError, VALIDATE_ANNOTATION, WorkloadSpec, field_path, is_same_folder,
-    memory_beside_heap, pod_templates,
+    Controls, Framework, SpecError, VALIDATE_ANNOTATION, WorkloadSpec, field_path, is_same_folder, pod_templates,
 };
 use serde_json::{Value, json};
 
 /// The path of a manifest in a workload.
 const MANIFEST: &str = "spec.manifest";
-/// The least memory of an executor: Spark's smallest heap and overhead, in MiB.
-const MIN_EXECUTOR_MIB: u64 = 450 + 384;
-/// Properties that `spec.spark` sets from its own fields.
-const SIZE_PROPERTIES: [&str; 7] = [
-    "spark.driver.cores",
-    "spark.driver.memory",
-    "spark.executor.cores",
-    "spark.executor.instances",
-    "spark.executor.memory",
-    "spark.executor.resource.gpu.amount",
-    "spark.dynamicAllocation.enabled",
-];
 
 /// The errors that were found so far.
 #[derive(Default)]
@@ -78,7 +67,7 @@ impl Errors {
 pub fn problems(spec: &WorkloadSpec) -> Vec<SpecError> {
     let mut errors = Errors::default();
     if let Some(spark) = &spec.spark {
-        check_spark(spark, &mut errors);
+        spark::check_memory(spark, &mut errors);
     }
     errors.0.extend(launcher::problems(spec));
     template::check(spec, &mut errors);
@@ -111,14 +100,8 @@ pub fn problems(spec: &WorkloadSpec) -> Vec<SpecError> {
 
 /// Returns warnings about fields of a specification that have no effect, or an unexpected one.
 pub fn warnings(spec: &WorkloadSpec) -> Vec<SpecError> {
-    let conf = spec.spark.iter().flat_map(|spark| &spark.conf);
-    let ignored = conf.filter(|(name, value)| SIZE_PROPERTIES.contains(&name.as_str()) && *value != "false");
-    let warning = |(name, _)| SpecError {
-        field: format!("spec.spark.conf[{name:?}]"),
-        problem: "only spec.spark.driver and spec.spark.executors decide what is requested: set it there".into(),
-    };
     let of_template = spec.pod_template.iter().flat_map(|template| template.warnings());
-    ignored.map(warning).chain(launcher::warnings(spec)).chain(of_template).chain(small_shared_memory(spec)).collect()
+    spark::warnings(spec).chain(launcher::warnings(spec)).chain(of_template).chain(small_shared_memory(spec)).collect()
 }
 
 /// Warns of a Job whose GPUs would have to talk through Kubernetes' default `/dev/shm`. Its pods are not
@@ -174,37 +157,18 @@ pub(crate) fn is_checked(object: &Value) -> bool {
 }
 
 fn check_types(manifest: &Value, errors: &mut Errors) {
-    let (spec, path) = (&manifest["spec"], |pointer: &str| field_path(MANIFEST, pointer));
+    let spec = &manifest["spec"];
     if manifest["kind"] == "Job" {
         // An exported Job has a status and metadata of its server, which may be newer. They are dropped.
         return schema::check::<Job>(&json!({"spec": spec}), "", MANIFEST, true, errors);
     }
     check_templates(manifest, MANIFEST, manifest["kind"] == "RayJob", errors);
-    let cluster = &spec["rayClusterSpec"];
-    errors
-        .texts(&path("/spec/rayClusterSpec/headGroupSpec/rayStartParams"), &cluster["headGroupSpec"]["rayStartParams"]);
-    for (index, group) in cluster["workerGroupSpecs"].as_array().into_iter().flatten().enumerate() {
-        let pointer = format!("/spec/rayClusterSpec/workerGroupSpecs/{index}/rayStartParams");
-        errors.texts(&path(&pointer), &group["rayStartParams"]);
-    }
-    for name in ["sparkConf", "hadoopConf", "nodeSelector", "metadata"] {
-        errors.texts(&path(&format!("/spec/{name}")), &spec[name]);
-    }
-    for role in ["driver", "executor"] {
-        let (part, at) = (&spec[role], path(&format!("/spec/{role}")));
-        errors.metadata(&at, part);
-        errors.texts(&format!("{at}.nodeSelector"), &part["nodeSelector"]);
-        let container = json!({"env": part["env"], "envFrom": part["envFrom"], "volumeMounts": part["volumeMounts"]});
-        let job = json!({"spec": {"template": {"spec": {"containers": [container]}}}});
-        schema::check::<Job>(&job, "spec.template.spec.containers[0]", &at, true, errors);
-    }
-    for (index, _) in spec["arguments"].as_array().into_iter().flatten().enumerate().filter(|(_, a)| !a.is_string()) {
-        errors.add(path(&format!("/spec/arguments/{index}")), schema::NOT_TEXT);
-    }
+    ray::check_types(manifest, errors);
+    spark::check_types(manifest, errors);
 }
 
 fn check_values(manifest: &Value, errors: &mut Errors) {
-    let (spec, path) = (&manifest["spec"], |pointer: &str| field_path(MANIFEST, pointer));
+    let path = |pointer: &str| field_path(MANIFEST, pointer);
     errors.metadata(&path("/metadata"), &manifest["metadata"]);
     for pointer in pod_templates(manifest) {
         let additions = match kind_of(manifest).and_then(|kind| kind.hook) {
@@ -214,30 +178,5 @@ fn check_values(manifest: &Value, errors: &mut Errors) {
         };
         pod::check(manifest.pointer(&pointer).unwrap_or(&Value::Null), &path(&pointer), additions, errors);
     }
-    if let Some(text) = spec["runtimeEnvYAML"].as_str().filter(|text| !text.trim().is_empty()) {
-        let problem = runtime_env_problem(text);
-        problem.into_iter().for_each(|problem| errors.add(path("/spec/runtimeEnvYAML"), problem));
-    }
-}
-
-fn runtime_env_problem(text: &str) -> Option<String> {
-    if let Err(over) = crate::Budget::embedded(text).check_yaml(text) {
-        return Some(over.to_string());
-    }
-    match serde_saphyr::from_str_with_options(text, crate::source::lenient_options()) {
-        Ok(Value::Object(_) | Value::Null) => None,
-        Ok(_) => Some("it is not a mapping: write fields such as pip and env_vars".to_owned()),
-        Err(e) => Some(format!("it is not YAML: {}", e.to_string().lines().next().unwrap_or_default())),
-    }
-}
-
-fn check_spark(spark: &SparkSpec, errors: &mut Errors) {
-    let beside = memory_beside_heap(&spark.conf, spark.main.ends_with(".py"));
-    if beside > 0 && spark.executors.memory.0 < beside.saturating_add(MIN_EXECUTOR_MIB) {
-        let problem = format!(
-            "it includes {beside} MiB of Python and off-heap memory from spec.spark.conf, and the JVM needs \
-             {MIN_EXECUTOR_MIB} MiB more: raise it, or lower those properties"
-        );
-        errors.add("spec.spark.executors.memory", problem);
-    }
+    ray::check_runtime_env(manifest, errors);
 }

@@ -135,7 +135,7 @@ impl GroupRule {
         let first_field = || count.fields().first().map_or_else(|| scope.to_owned(), |field| field.within(scope));
         let count = count
             .evaluate(object, scope)
-            .map_err(|field| error(&field, "write a whole number from 0 to 2^32, without quotes".into()))?
+            .map_err(|field| error(&field.pointer, "write a whole number from 0 to 2^32, without quotes".into()))?
             .ok_or_else(|| error(&first_field(), "it is missing: write the number of pods".into()))?;
         let starts_later = self.starts_later.iter().any(|predicate| predicate.holds(object, scope));
         Ok(FoundGroup { rule: self, name: self.name_in(object, scope)?, template, count, starts_later })

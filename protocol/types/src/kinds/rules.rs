@@ -39,10 +39,14 @@ pub enum Count {
 )]
 pub struct BadCount;
 
+/// A field that has something else than a count.
+pub(super) struct NoCount {
+    pub pointer: String,
+}
+
 impl Count {
-    /// Returns the number, or `None` if all its fields are missing. The error is the pointer of a field that has
-    /// something else than a count.
-    pub(super) fn evaluate(&self, object: &Value, scope: &str) -> Result<Option<u32>, String> {
+    /// Returns the number, or `None` if all its fields are missing.
+    pub(super) fn evaluate(&self, object: &Value, scope: &str) -> Result<Option<u32>, NoCount> {
         let fold = |operands: &[Count], operation: fn(u32, u32) -> u32| {
             let values: Result<Vec<_>, _> = operands.iter().map(|operand| operand.evaluate(object, scope)).collect();
             values.map(|values| values.into_iter().flatten().reduce(operation))
@@ -51,7 +55,7 @@ impl Count {
             Count::Fixed(count) => Ok(Some(*count)),
             Count::Field { field, default } => match field.get(object, scope) {
                 None => Ok(*default),
-                Some(value) => whole(value).map(Some).ok_or_else(|| field.within(scope)),
+                Some(value) => whole(value).map(Some).ok_or_else(|| NoCount { pointer: field.within(scope) }),
             },
             Count::Product(operands) => fold(operands, u32::saturating_mul),
             Count::Min(operands) => fold(operands, u32::min),

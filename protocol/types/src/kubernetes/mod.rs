@@ -1,6 +1,7 @@
 //! Resource requests and scheduling constraints of pods, by Kubernetes' rules. Agents use them for
 //! running pods and nodes, the coordinator to read manifests, so both get the same result.
 
+pub mod cel;
 mod facts;
 mod facts_frame;
 mod interner;
@@ -11,6 +12,7 @@ mod pod_requests;
 mod pod_rules;
 mod quantity;
 mod scheduling;
+mod strategic_merge;
 
 pub use facts::{CountedResource, ForeignPod, NodeFacts, ObjectFacts, ObjectKey};
 pub use facts_frame::{BadFacts, FactChange, FactsFrame, MAX_FOREIGN_PODS, MAX_OBJECTS};
@@ -24,6 +26,7 @@ pub use quantity::{BadQuantity, Quantity, Round};
 pub use scheduling::{
     LabelOperator, LabelRequirement, Mismatch, NodeTraits, PodConstraints, Taint, Toleration, first_unmet,
 };
+pub use strategic_merge::{MergeRules, Repetitive, StrategicMerge, remove_nulls};
 
 /// The resource by which NVIDIA's device plugin offers whole GPUs. GPU nodes often have a taint
 /// with the same name.

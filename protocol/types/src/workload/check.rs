@@ -48,43 +48,23 @@ impl WorkloadSpec {
         self.check_tokens(&mut bad);
         self.check_volumes(&mut bad);
         self.check_pod_template(&mut bad);
-        self.check_ray_job(&mut bad);
-        let (at, groups): (&str, Vec<&GroupSpec>) = match (&self.ray, &self.spark, &self.batch) {
-            (Some(ray), ..) => {
-                if ray.entrypoint.trim().is_empty() {
-                    bad("spec.ray.entrypoint".into(), "it is empty: write the command that the job runs".into());
-                }
-                check_head("spec.ray.head", &ray.head, &mut bad);
-                ("spec.ray.workers", ray.workers.iter().collect())
-            }
-            (_, Some(spark), _) => {
-                if spark.main.trim().is_empty() {
-                    bad("spec.spark.main".into(), "it is empty: set the application's file".into());
-                }
-                check_head("spec.spark.driver", &spark.driver, &mut bad);
-                ("spec.spark.executors", vec![&spark.executors])
-            }
-            (_, _, Some(batch)) => {
-                if batch.command.first().is_none_or(|c| c.is_empty()) {
-                    bad("spec.batch.command".into(), "it is empty: write the program and its arguments".into());
-                }
-                if batch.groups.is_empty() {
-                    bad("spec.batch.groups".into(), "it is empty: at least one group must run the command".into());
-                }
-                ("spec.batch.groups", batch.groups.iter().collect())
-            }
-            _ => {
-                self.check_native(&mut bad);
-                return found;
-            }
+        let Some((hook, section)) = self.section_hook().zip(self.section()) else {
+            self.check_native(&mut bad);
+            return found;
         };
+        hook.check_section(self, &mut bad);
+        if let Some((name, head)) = section.head {
+            check_head(format_args!("{}.{name}", section.field), head, &mut bad);
+        }
+        let groups = section.groups;
+        let at = section.groups_field.path;
         if groups.len() > MAX_GROUPS {
             bad(at.into(), format!("{} groups; at most {MAX_GROUPS} are allowed", groups.len()));
         }
         let mut names = BTreeSet::new();
         let mut members = 0u64;
         for (i, group) in groups.iter().enumerate() {
-            let place = fmt::from_fn(|f| if self.spark.is_some() { f.write_str(at) } else { write!(f, "{at}[{i}]") });
+            let place = section.groups_field.entry(i);
             members += u64::from(group.most());
             if !names.insert(&group.name) || is_fixed(&group.name) {
                 bad(
@@ -94,7 +74,7 @@ impl WorkloadSpec {
             }
             check_group(&place, group, &mut bad);
             if group.is_elastic() {
-                check_elastic(&place, group, self.not_elastic(), &mut bad);
+                check_elastic(&place, group, section.why_not_elastic, &mut bad);
             }
         }
         if members > u64::from(MAX_MEMBERS) {
@@ -117,15 +97,6 @@ impl WorkloadSpec {
         }
         if members > u64::from(MAX_MEMBERS) {
             bad("spec.manifest".into(), format!("{members} members in total; at most {MAX_MEMBERS} are allowed"));
-        }
-    }
-
-    /// Returns the reason why this framework can't have elastic groups, or `None` if it can.
-    fn not_elastic(&self) -> Option<&'static str> {
-        match (&self.spark, &self.batch) {
-            (Some(_), _) => Some("a Spark application has a fixed number of executors"),
-            (_, Some(_)) => Some("every rank gets the world size when it starts"),
-            _ => None,
         }
     }
 
@@ -202,14 +173,8 @@ impl WorkloadSpec {
         self.env.iter().for_each(|(name, value)| check(format_args!("spec.env[{name:?}]"), value));
         self.working_dir.iter().for_each(|dir| check(format_args!("spec.workingDir"), dir));
         self.code.iter().for_each(|code| check(format_args!("spec.code"), code));
-        self.ray.iter().for_each(|ray| check(format_args!("spec.ray.entrypoint"), &ray.entrypoint));
-        if let Some(spark) = &self.spark {
-            check(format_args!("spec.spark.main"), &spark.main);
-            spark.arguments.iter().enumerate().for_each(|(i, a)| check(format_args!("spec.spark.arguments[{i}]"), a));
-            spark.conf.iter().for_each(|(key, value)| check(format_args!("spec.spark.conf[{key:?}]"), value));
-        }
-        if let Some(batch) = &self.batch {
-            batch.command.iter().enumerate().for_each(|(i, a)| check(format_args!("spec.batch.command[{i}]"), a));
+        if let Some(hook) = self.section_hook() {
+            hook.visit_texts(self, &mut check);
         }
     }
 }

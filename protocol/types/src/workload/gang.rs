@@ -77,19 +77,16 @@ impl WorkloadSpec {
             let each = Resources { cpu_milli: group.cpu.0, memory_mib: group.memory.0, gpu_milli: group.gpus.0 };
             need(group.name.clone(), group.least(), each, group.gpu.clone())
         };
-        let native = self.manifest.as_ref().and_then(NativeManifest::gang);
-        match (&self.ray, &self.spark, &self.batch) {
-            (Some(ray), ..) => std::iter::once(fixed("head", &ray.head)).chain(ray.workers.iter().map(group)).collect(),
-            (_, Some(spark), _) => vec![fixed("driver", &spark.driver), group(&spark.executors)],
-            (_, _, Some(batch)) => batch.groups.iter().map(group).collect(),
-            _ => {
-                let placed = |need: &GroupNeed| GroupNeed {
-                    spread: self.placement.spread,
-                    zones: self.placement.zones.clone(),
-                    ..need.clone()
-                };
-                native.iter().flat_map(|gang| &gang.groups).map(placed).collect()
-            }
+        if let Some(section) = self.section() {
+            let head = section.head.map(|(name, head)| fixed(name, head));
+            return head.into_iter().chain(section.groups.iter().map(group)).collect();
         }
+        let placed = |need: &GroupNeed| GroupNeed {
+            spread: self.placement.spread,
+            zones: self.placement.zones.clone(),
+            ..need.clone()
+        };
+        let native = self.manifest.as_ref().and_then(NativeManifest::gang);
+        native.iter().flat_map(|gang| &gang.groups).map(placed).collect()
     }
 }

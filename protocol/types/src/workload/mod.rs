@@ -20,6 +20,7 @@ mod ray_job;
 mod ray_version;
 mod schedule;
 mod secrets;
+mod section;
 mod tokens;
 mod topology;
 mod topology_annotations;
@@ -466,6 +467,11 @@ pub enum Framework {
     Batch,
 }
 
+impl Framework {
+    /// All frameworks.
+    pub const ALL: [Self; 3] = [Self::Ray, Self::Spark, Self::Batch];
+}
+
 impl std::fmt::Display for Framework {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.pad(match self {
@@ -571,12 +577,6 @@ impl WorkloadSpec {
                 bad(format!("only one of ray, spark, batch and manifest may be set, not {}", names.join(" and ")))
             }
         }
-    }
-
-    /// Returns a Spark property, from the specification or from a `SparkApplication` manifest.
-    pub fn spark_property(&self, name: &str) -> Option<String> {
-        let own = self.spark.as_ref().and_then(|spark| spark.conf.get(name).cloned());
-        own.or_else(|| self.manifest.as_ref()?.spark_property(name))
     }
 
     /// Returns how long an attempt may run without contact to the coordinators before it ends

@@ -8,17 +8,18 @@ use std::sync::Arc;
 use engine::State;
 use engine::state::StoredObject;
 use protocol::ids::Namespace;
+use protocol::kubernetes::remove_nulls;
 use protocol::workload::CompanionKind;
 use serde_json::{Value, json};
 
 use super::call::Call;
 use super::configuration::Objects;
 use super::kinds::Store;
-use super::patch::remove_nulls;
 use super::selector::Selector;
 use crate::errors::ApiError;
 use crate::paging::{Page, Remainder};
 use crate::sign_in::Session;
+
 pub use watch::watch;
 pub use write::{decode, keep_empty_values, put};
 

@@ -14,6 +14,7 @@ use super::kinds::{ADDED, KINDS, Kind, Verb, all_kinds, group_and_version, root}
 use crate::Api;
 use crate::errors::ApiError;
 use crate::routes::{Needs, Routes};
+
 pub use schema::{Schemas, any_schemas, schemas_of};
 
 const PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
@@ -147,6 +148,6 @@ fn operation(verb: Verb, path: &str, schema: &str, version: Version) -> Value {
                 json!({"schema": if verb.name() == "patch" { &Value::Null } else { &object }});
         }
     }
-    super::patch::remove_nulls(&mut operation);
+    protocol::kubernetes::remove_nulls(&mut operation);
     operation
 }

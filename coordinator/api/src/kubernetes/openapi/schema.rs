@@ -4,8 +4,8 @@ use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
-use super::super::kinds::Kind;
-use super::super::views::Condition;
+use crate::kubernetes::kinds::Kind;
+use crate::kubernetes::views::Condition;
 
 const PRESERVES: &str = "x-kubernetes-preserve-unknown-fields";
 
@@ -91,7 +91,7 @@ pub fn of_kind(kind: &Kind, is_v2: bool) -> Value {
         "spec": spec,
         "status": status,
     });
-    super::super::patch::remove_nulls(&mut fields);
+    protocol::kubernetes::remove_nulls(&mut fields);
     let mut schema = json!({"type": "object", "description": kind.description, "properties": fields});
     // Version 2 can't say that other fields are allowed, and old clients would reject those of an Event.
     if kind.api_version == "v1" && is_v2 {

@@ -3,12 +3,12 @@
 use engine::lifecycle::Phase;
 use engine::state::Workload;
 use protocol::kinds::{KindSpec, built_in_kind};
+use protocol::kubernetes::remove_nulls;
 use protocol::nesting::shown;
 use serde_json::{Value, json};
 
-use super::super::object::{Object, to_json};
-use super::super::patch::remove_nulls;
 use super::{defined, metadata, native, pod_status};
+use crate::kubernetes::object::{Object, to_json};
 use crate::objects::WorkloadCopy;
 
 /// Returns true for a workload that was submitted as a Pod. It is shown as that.

@@ -1,8 +1,8 @@
 //! The status of a Job, as Kubernetes' Job controller would write it.
 
 use engine::lifecycle::Phase;
-use engine::state::{Limit, Workload};
-use protocol::control::GroupPlacement;
+use engine::state::{Limit, Runs, Workload};
+use protocol::control::{AttemptState, GroupPlacement};
 use protocol::ids::UnixMs;
 use protocol::progress::{JobProgress, JobVerdict};
 use protocol::workload::{IndexSet, RunPolicy};
@@ -140,4 +140,28 @@ fn reason(workload: &Workload) -> &'static str {
         (.., Some(JobVerdict::PodFailurePolicy)) => "PodFailurePolicy",
         (.., Some(JobVerdict::SuccessPolicy | JobVerdict::Ignored) | None) => "Failed",
     }
+}
+
+/// Returns true if it waits for another attempt after a failure.
+pub(super) fn is_retrying(workload: &Workload) -> bool {
+    let last = workload.attempts.last().filter(|last| last.stop.is_none()).and_then(|last| last.reported.as_ref());
+    workload.spec.run_policy().is_some() && !workload.spec.hold && matches!(last, Some(AttemptState::Failed { .. }))
+}
+
+pub(super) fn cron_job_status(workload: &Workload, runs: &Runs) -> Value {
+    let live = runs.by_tick.iter().filter(|(_, run)| run.outcome.is_none());
+    let active = live.map(|(tick, run)| {
+        json!({
+            "apiVersion": "batch/v1",
+            "kind": "Job",
+            "name": run.name,
+            "namespace": workload.key.namespace,
+            "uid": workload.uid_of_run(*tick),
+        })
+    });
+    json!({
+        "active": Some(active.collect::<Vec<_>>()).filter(|active| !active.is_empty()),
+        "lastScheduleTime": runs.last_tick.map(timestamp),
+        "lastSuccessfulTime": runs.last_success.map(timestamp),
+    })
 }

@@ -4,6 +4,7 @@ mod bare_pod;
 mod defined;
 mod events;
 mod job;
+mod kinds;
 mod members;
 mod native;
 mod pod_status;
@@ -26,10 +27,10 @@ use crate::objects::WorkloadCopy;
 pub use bare_pod::is_bare_pod;
 pub use defined::PHASE_FIELD;
 pub use job::job_phase;
+pub use kinds::main_container;
 pub use native::{job_selector, without_job_labels};
 pub use pods::{WORKLOAD_LABEL, cluster_of_pod, member_of, worker_of};
 pub use scheduled::suspend_word;
-pub use templates::main_container;
 
 /// The way in which objects are made from a workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,8 +6,8 @@ use protocol::control::AttemptState;
 use protocol::ids::{AttemptNumber, UnixMs};
 use serde_json::{Value, json};
 
+use super::kinds::main_container;
 use super::members::End;
-use super::templates::main_container;
 use super::timestamp;
 use crate::objects::WorkloadCopy;
 
@@ -101,7 +101,7 @@ impl Run {
 
     fn containers(&self, pod: &Value) -> Value {
         let all = list(pod, "containers");
-        let main = main_container(all, pod["metadata"]["labels"]["spark-role"].as_str());
+        let main = main_container(pod);
         let outcome = |index| if index == main { self.outcome } else { self.outcome_of_sidecars() };
         all.iter().enumerate().map(|(index, container)| self.container(pod, container, outcome(index))).collect()
     }

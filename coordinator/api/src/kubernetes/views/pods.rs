@@ -6,11 +6,10 @@ use protocol::api::API_VERSION;
 use protocol::control::GroupPlacement;
 use protocol::ids::{GroupName, Uid, UnixMs};
 use protocol::kinds::Hook;
-use protocol::kubernetes::{OWN_NAME, OWN_VALUE};
+use protocol::kubernetes::{OWN_NAME, OWN_VALUE, remove_nulls};
 use protocol::workload::{Framework, NativeManifest, is_fixed};
 use serde_json::{Value, json};
 
-use super::super::patch::remove_nulls;
 use super::bare_pod::{self, is_bare_pod};
 use super::members::{self, Member, index_count};
 use super::native::CONTROLLER_LABELS;
@@ -148,7 +147,7 @@ fn identify(
     wanted: Option<&str>,
 ) {
     let by_number = format!("{}-{}", workload.key.name, member.number);
-    let is_driver = workload.spec.framework() == Ok(Framework::Spark) && is_fixed(member.group);
+    let is_driver = workload.spec.framework().is_ok_and(Framework::has_driver) && is_fixed(member.group);
     let name = if is_driver && wanted != Some(&by_number) { driver_name(workload) } else { by_number };
     let number = attempt.map_or_else(|| workload.next_attempt(), |attempt| attempt.number);
     let index = index_count(workload).map(|_| member.number).or(workload.task.as_ref().map(|task| task.index));

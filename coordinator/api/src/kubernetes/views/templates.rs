@@ -3,8 +3,10 @@
 use protocol::ids::GroupName;
 use protocol::nesting::shown;
 use protocol::resources::Resources;
-use protocol::workload::{Framework, MAIN_CONTAINER, WorkloadSpec, is_fixed, spark_container};
+use protocol::workload::{MAIN_CONTAINER, WorkloadSpec};
 use serde_json::{Map, Value, json};
+
+use super::kinds::{MemberContainer, member_container};
 
 /// The fields of a container that a member's pod shows. A gang repeats them thousands of times.
 const SHOWN_FIELDS: [&str; 6] = ["name", "image", "imagePullPolicy", "ports", "resources", "restartPolicy"];
@@ -58,10 +60,10 @@ impl<'a> Templates<'a> {
             let all = template.and_then(|template| template["spec"][list].as_array());
             Vec::from_iter(all.into_iter().flatten().map(summary))
         });
-        let (name, image) = self.default_container(group);
+        let MemberContainer { index, name, image } = member_container(self.spec, &self.source, group, &containers);
         let own = match self.spec.manifest {
             Some(_) if containers.is_empty() => None,
-            Some(_) => Some(main_container(&containers, name.strip_prefix("spark-kubernetes-"))),
+            Some(_) => Some(index),
             None => containers.iter().position(|container| container["name"] == MAIN_CONTAINER),
         };
         let mut main = own.map_or_else(|| json!({}), |index| containers.remove(index));
@@ -82,33 +84,9 @@ impl<'a> Templates<'a> {
         let first = Some(first).filter(|first| !first.is_empty());
         json!({"restartPolicy": "Never", "containers": containers, "initContainers": first})
     }
-
-    /// Returns the name and image of a member's container if no template has them.
-    fn default_container(&self, group: &GroupName) -> (&'static str, &str) {
-        let spec = self.spec;
-        if spec.manifest.is_some() && spec.framework() == Ok(Framework::Spark) {
-            let (role, name) = match is_fixed(group) {
-                true => ("driver", "spark-kubernetes-driver"),
-                false => ("executor", "spark-kubernetes-executor"),
-            };
-            let application = &self.source["spec"];
-            return (name, application[role]["image"].as_str().or(application["image"].as_str()).unwrap_or_default());
-        }
-        let images = [
-            spec.ray.as_ref().map(|ray| &ray.image),
-            spec.spark.as_ref().map(|spark| &spark.image),
-            spec.batch.as_ref().map(|batch| &batch.image),
-        ];
-        (MAIN_CONTAINER, images.into_iter().flatten().flatten().next().map_or("", String::as_str))
-    }
 }
 
 fn summary(container: &Value) -> Value {
     let fields = SHOWN_FIELDS.iter().filter_map(|name| Some(((*name).to_owned(), container.get(name)?.clone())));
     Value::Object(fields.collect())
-}
-
-/// Returns the index of the container whose log and exit code are the member's.
-pub fn main_container(containers: &[Value], spark_role: Option<&str>) -> usize {
-    spark_role.map_or(0, |role| spark_container(role, containers.iter().map(|container| container["name"].as_str())))
 }

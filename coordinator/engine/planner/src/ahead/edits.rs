@@ -90,10 +90,10 @@ impl Projection {
         let info = ClusterInfo {
             name: cluster.clone(),
             region: region.clone(),
-            frameworks: vec![Framework::Ray, Framework::Spark, Framework::Batch],
+            frameworks: Framework::ALL.into(),
             fences: true,
             secrets: true,
-            manifests: vec![Framework::Ray, Framework::Spark, Framework::Batch],
+            manifests: Framework::ALL.into(),
             prices: vec![],
             separates_jobs: false,
             autoscaling: None,

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use protocol::api::reasons::Exclusion;
 use protocol::capacity::{ANY_PODS, NodeState};
 use protocol::kubernetes::Mismatch;
 use protocol::workload::GroupNeed;
@@ -16,10 +17,6 @@ use crate::state::reasons::ExcludedNodes;
 /// The longest description of a cause, in characters. Decisions are in the log, and a selector can have
 /// thousands of values.
 const MAX_CAUSE: usize = 200;
-/// The cause for nodes outside the one zone that a gang needs.
-pub(crate) const OTHER_ZONES: &str = "are in other zones, and EFA does not cross zones";
-/// Begins the cause for cordoned nodes.
-pub(crate) const CORDONED: &str = "are cordoned: ";
 
 /// Returns the nodes on which a member would fit if it might use them. A taint is named before other
 /// causes, because such a node is one that the group asks for. `need` is `requested`, unless the gang
@@ -49,7 +46,8 @@ pub(super) fn excluded_nodes<'f>(
         };
         let nodes = all_nodes().filter(would_fit).filter(is_elsewhere).count() as u32;
         if nodes > 0 {
-            return Some(ExcludedNodes { nodes, cause: OTHER_ZONES.into() });
+            let cause = "are in other zones, and EFA does not cross zones".to_owned();
+            return Some(ExcludedNodes { nodes, cause, exclusion: Exclusion::OtherZone });
         }
     }
     let rejected = all_nodes().filter(|(row, _)| !shape.profiles.accept(target.free_capacity.profile(*row)));
@@ -64,10 +62,10 @@ pub(super) fn excluded_nodes<'f>(
             node.max_pods != ANY_PODS && is_limited_by_pods(&free(*row, node), need) && is_wanted(node)
         };
         let nodes = all_nodes().filter(lacks_pods).count() as u32;
-        return (nodes > 0).then(|| ExcludedNodes { nodes, cause: "allow no more pods".into() });
+        return (nodes > 0).then(|| ExcludedNodes::new(nodes, "allow no more pods".into()));
     };
     let nodes = all.iter().filter(|other| *other == cause).count() as u32;
-    Some(with_others(ExcludedNodes { nodes, cause: shortened(cause) }, filtered))
+    Some(with_others(ExcludedNodes::new(nodes, shortened(cause)), filtered))
 }
 
 /// Describes a cause in at most [`MAX_CAUSE`] characters.
@@ -102,7 +100,8 @@ pub(super) fn cordoned_nodes(
     let others = cordoned.count() as u32;
     let reason = if cordon.reason.is_empty() { String::new() } else { format!(" ({})", shortened(&cordon.reason)) };
     let more = if others == 0 { String::new() } else { format!(" and {others} more") };
-    Some(ExcludedNodes { nodes: 1 + others, cause: format!("{CORDONED}{name}{reason}{more}") })
+    let cause = format!("are cordoned: {name}{reason}{more}");
+    Some(ExcludedNodes { nodes: 1 + others, cause, exclusion: Exclusion::Cordoned })
 }
 
 /// Returns the nodes on which a member would fit if they were not quarantined for everyone.
@@ -127,7 +126,7 @@ pub(super) fn quarantined_nodes(
         suspect.failures.len(),
         until.date()
     );
-    Some(ExcludedNodes { nodes: 1 + quarantined.count() as u32, cause })
+    Some(ExcludedNodes::new(1 + quarantined.count() as u32, cause))
 }
 
 fn is_limited_by_pods(free: &FreeResources, need: &GroupNeed) -> bool {

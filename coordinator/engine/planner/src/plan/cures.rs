@@ -1,12 +1,12 @@
 //! Explains what would let a queued workload start.
 
+use protocol::api::reasons::Exclusion;
 use protocol::ids::UnixMs;
 use protocol::resources::Gpus;
 use protocol::topology::noun;
 use protocol::workload::{Spread, native_kind};
 
 use super::explain::left;
-use crate::placement::exclusions::{CORDONED, OTHER_ZONES};
 use crate::state::planner_memory::PlannerMemory;
 use crate::state::reasons::{
     Borrower, Candidate, Obstacle, QuotaBound, Shortfall, WaitCause, WaitDetail, WaitRule, Waiting, largest_share,
@@ -219,7 +219,9 @@ fn cure(candidate: &Candidate, now: UnixMs) -> Option<String> {
                 None => format!("capacity for {more} more becomes free in the best {domain} of {cluster}"),
             }
         }
-        Obstacle::TooSmall { group, needs, excluded: Some(excluded), .. } if excluded.cause == OTHER_ZONES => {
+        Obstacle::TooSmall { group, needs, excluded: Some(excluded), .. }
+            if excluded.exclusion == Exclusion::OtherZone =>
+        {
             format!("one zone of {cluster} gets nodes for all {needs} members of group {group}, or it requests no EFA")
         }
         Obstacle::TooSmall { group, excluded: Some(excluded), .. } => {
@@ -265,7 +267,7 @@ fn cure(candidate: &Candidate, now: UnixMs) -> Option<String> {
                 None => String::new(),
             };
             let usable = if excluded.is_some() { ", on nodes that it may use" } else { "" };
-            let is_cordoned = excluded.as_ref().is_some_and(|excluded| excluded.cause.starts_with(CORDONED));
+            let is_cordoned = excluded.as_ref().is_some_and(|excluded| excluded.exclusion == Exclusion::Cordoned);
             let open = if is_cordoned { ", or nodes are uncordoned (`tidewater nodes --cordoned`)" } else { "" };
             format!("capacity for {more} more of group {group} becomes free in {cluster}{usable}{mend}{again}{open}")
         }

@@ -5,6 +5,7 @@ mod candidate;
 mod compact_score;
 mod details;
 mod domains;
+mod excluded_nodes;
 mod grouped;
 mod scales;
 mod text;
@@ -28,6 +29,7 @@ pub use candidate::{Candidate, ScoreTerm};
 pub use compact_score::Criterion;
 pub use details::WaitDetail;
 pub use domains::DomainShortage;
+pub use excluded_nodes::{ExcludedNodes, Exclusion};
 pub use grouped::Grouped;
 pub use scales::{CLAIM_DIVISOR, FRAGMENT_DIVISOR, data_step};
 pub use text::{largest_share, members, state_text};
@@ -320,15 +322,6 @@ pub struct Avoided {
     #[n(4, default, level = 7)]
     #[serde(default, rename = "refused", skip_serializing_if = "std::ops::Not::not")]
     pub is_refusal: bool,
-}
-
-/// Nodes that a group may not use because of a taint, or of another filter of Kubernetes' scheduler.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
-pub struct ExcludedNodes {
-    /// Their number.
-    pub nodes: u32,
-    /// The reason, as the end of a sentence about the nodes.
-    pub cause: String,
 }
 
 /// Where copies of data are. Only the first few places are named.

@@ -16,22 +16,34 @@ pub(in crate::workload) fn is_device(resource: &str) -> bool {
     resource.trim_end_matches(SHARED.1) == GPU || resource.starts_with(SLICE) || Sku::of_resource(resource).is_some()
 }
 
+/// A pod's request for devices that can't be planned.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum BadDevices {
+    #[error("it requests {0}: write a MIG profile, such as {SLICE}1g.10gb")]
+    NoProfile(String),
+    #[error("it requests {0} without a GPU model: select {PRODUCT} in nodeSelector")]
+    NoModel(String),
+    #[error("it requests {0} shares of GPUs, which give no more than one: request 1")]
+    SeveralShares(u64),
+    #[error("it requests {0} and {1}: a pod can use only one kind of device")]
+    SeveralKinds(String, String),
+}
+
 /// Returns the thousandths of a device and the accepted models for a request.
 pub(super) fn accelerators(
     resource: &str,
     units: u64,
     constraints: &PodConstraints,
-) -> Result<(u64, Vec<Sku>), String> {
+) -> Result<(u64, Vec<Sku>), BadDevices> {
     if let Some(model) = Sku::of_resource(resource) {
         return Ok((units.saturating_mul(1000), vec![model]));
     }
     let selected = |key: &str| allowed_values(constraints, key);
     let mut models = gpu_models(constraints);
     if let Some(profile) = resource.trim_end_matches(SHARED.1).strip_prefix(SLICE) {
-        let profile = mig_profile(profile)
-            .ok_or(format!("it requests {resource}: write a MIG profile, such as {SLICE}1g.10gb"))?;
+        let profile = mig_profile(profile).ok_or_else(|| BadDevices::NoProfile(resource.to_owned()))?;
         if models.is_empty() {
-            return Err(format!("it requests {resource} without a GPU model: select {PRODUCT} in nodeSelector"));
+            return Err(BadDevices::NoModel(resource.to_owned()));
         }
         models = models.iter().map(|sku| sku.slice(&profile)).collect();
     }
@@ -51,7 +63,7 @@ pub(super) fn accelerators(
             let counts = [REPLICAS, GKE_CLIENTS].into_iter().flat_map(selected);
             1000 / counts.filter_map(|text| text.parse::<u64>().ok()).max().unwrap_or(1000).clamp(2, 1000)
         }
-        (true, _) => return Err(format!("it requests {units} shares of GPUs, which give no more than one: request 1")),
+        (true, _) => return Err(BadDevices::SeveralShares(units)),
     };
     Ok((gpu_milli, models.into_iter().collect()))
 }

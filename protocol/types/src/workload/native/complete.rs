@@ -7,9 +7,8 @@ use std::str::FromStr;
 use serde_json::{Value, json};
 
 use super::field::{Findings, ManifestField};
-use super::labels::JOB_LABELS;
 use super::parts::{field_path, pod_templates, priority_class_uses};
-use super::{pod, ray, train_job};
+use super::{pod, train_job};
 use crate::kinds::{Hook, KindSpec};
 use crate::kubernetes::{Quantity, Round};
 use crate::resources::{Cpu, Memory};
@@ -73,17 +72,15 @@ pub(super) fn complete(object: &mut Value, kind: &KindSpec, defaults: DefaultReq
         );
         ManifestField::root(&Value::Null, &field_path("", &pointer)).warn(warning, findings);
     }
-    match kind.hook {
-        Some(Hook::Job) => {
-            remove(object, "/spec", &["selector", "manualSelector"]);
-            remove(object, "/metadata/labels", &JOB_LABELS);
-            remove(object, "/spec/template/metadata/labels", &JOB_LABELS);
+    if kind.hook == Some(Hook::TrainJob) {
+        train_job::note_defaults(object, defaults);
+    }
+    if let Some(framework) = kind.hook.and_then(Hook::framework) {
+        let hook = framework.read_hook();
+        hook.complete(object);
+        if hook.has_default_requests() {
+            return;
         }
-        Some(Hook::RayJob) => complete_ray_job(&mut object["spec"]),
-        Some(Hook::TrainJob) => train_job::note_defaults(object, defaults),
-        // Spark has defaults of its own.
-        Some(Hook::Spark) => return,
-        _ => {}
     }
     for pointer in pod_templates(object).iter().filter(|pointer| !pointer.ends_with("submitterPodTemplate")) {
         let Some(template) = object.pointer_mut(pointer) else { continue };
@@ -95,21 +92,6 @@ pub(super) fn complete(object: &mut Value, kind: &KindSpec, defaults: DefaultReq
             );
             ManifestField::root(template, &field_path("", if pointer.is_empty() { "/spec" } else { pointer }))
                 .warn(warning, findings);
-        }
-    }
-}
-
-fn complete_ray_job(spec: &mut Value) {
-    remove(spec, "", &["clusterSelector"]);
-    if spec["submissionMode"].as_str().is_some_and(|mode| mode.is_empty() || ray::REPLACED_MODES.contains(&mode)) {
-        spec["submissionMode"] = json!(ray::JOB_MODE);
-    }
-    for worker in
-        spec.pointer_mut("/rayClusterSpec/workerGroupSpecs").and_then(Value::as_array_mut).into_iter().flatten()
-    {
-        remove(worker, "", &["suspend"]);
-        if let Some(Value::String(name)) = worker.get_mut("groupName") {
-            *name = ray::group_name(name);
         }
     }
 }
@@ -149,7 +131,7 @@ pub(super) fn entry<'v>(value: &'v mut Value, path: &[&str]) -> &'v mut Value {
     })
 }
 
-fn remove(value: &mut Value, pointer: &str, names: &[&str]) {
+pub(super) fn remove(value: &mut Value, pointer: &str, names: &[&str]) {
     if let Some(Value::Object(fields)) = value.pointer_mut(pointer) {
         fields.retain(|name, _| !names.contains(&name.as_str()));
     }

@@ -159,17 +159,6 @@ impl WorkloadSpec {
         types
     }
 
-    /// Returns the framework whose dashboard its pods serve.
-    ///
-    /// # Errors
-    /// Fails unless exactly one framework is set.
-    pub fn framework_of_page(&self) -> Result<Framework, SpecError> {
-        match self.defined_kind().and_then(|kind| kind.hook) {
-            Some(Hook::RayCluster) => Ok(Framework::Ray),
-            _ => self.framework(),
-        }
-    }
-
     /// Gives its manifest the definition and the training runtime that it needs from a catalog.
     pub fn resolve_kind(&mut self, catalog: &Catalog) {
         let Some(manifest) = self.manifest.as_mut().filter(|manifest| manifest.gang.is_none()) else { return };

@@ -1,6 +1,6 @@
 //! The labels of members, and the selectors that depend on them.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use super::field::ManifestField;
 use crate::ids::GroupName;
@@ -8,12 +8,12 @@ use crate::kubernetes::{
     ATTEMPT, GROUP, LabelOperator, LabelRequirement, LabelSet, MANAGED_BY, MANAGER, OWN_NAME, OWN_VALUE, PodRules,
     WORKLOAD,
 };
-use crate::workload::{Framework, WorkloadSpec, is_fixed};
+use crate::workload::{Framework, WorkloadSpec};
 
 /// Stands for the value that the pod itself has, until [`GroupLabels::resolve`] replaces it.
 pub(super) const SAME_VALUE: &str = "<same>";
 /// The labels of a pod with the name of its Job.
-const JOB_NAME: [&str; 2] = ["job-name", "batch.kubernetes.io/job-name"];
+pub(super) const JOB_NAME: [&str; 2] = ["job-name", "batch.kubernetes.io/job-name"];
 /// The labels by which Kubernetes ties pods to one Job.
 pub(super) const JOB_LABELS: [&str; 4] =
     ["controller-uid", "batch.kubernetes.io/controller-uid", JOB_NAME[0], JOB_NAME[1]];
@@ -21,25 +21,8 @@ pub(super) const JOB_LABELS: [&str; 4] =
 /// The labels that the agent sets.
 const OF_AGENT: [&str; 4] = [WORKLOAD, GROUP, ATTEMPT, MANAGED_BY];
 
-/// Labels whose values differ within a group or are chosen in the cluster, and the framework whose pods have them.
-const UNPREDICTABLE: [(&str, Option<Framework>); 10] = [
-    ("batch.kubernetes.io/job-completion-index", Some(Framework::Batch)),
-    ("ray.io/identifier", Some(Framework::Ray)),
-    ("ray.io/replica-host-index", Some(Framework::Ray)),
-    ("ray.io/worker-group-replica-index", Some(Framework::Ray)),
-    ("ray.io/worker-group-replica-name", Some(Framework::Ray)),
-    ("spark-exec-id", Some(Framework::Spark)),
-    ("spark-exec-resourceprofile-id", Some(Framework::Spark)),
-    ("spark-version", Some(Framework::Spark)),
-    ("tidewater.dev/cluster", None),
-    ("tidewater.dev/federation", None),
-];
-/// The labels of KubeRay that a template can replace.
-const RAY_DEFAULTS: [(&str, &str); 3] = [
-    ("app.kubernetes.io/created-by", "kuberay-operator"),
-    ("app.kubernetes.io/name", "kuberay"),
-    ("ray.io/is-ray-node", "yes"),
-];
+/// The labels of the agent whose values are chosen in the cluster.
+const OF_CLUSTER: [&str; 2] = ["tidewater.dev/cluster", "tidewater.dev/federation"];
 
 /// Keys and values of labels. The last value of a key counts.
 pub(super) type Labels<'a> = Vec<(&'a str, &'a str)>;
@@ -58,44 +41,13 @@ pub(super) fn of_pods<'a>(
     name: &'static str,
     mut labels: Labels<'a>,
 ) -> Arc<LabelSet> {
-    static OF_JOBS: LazyLock<[Arc<LabelSet>; 2]> =
-        LazyLock::new(|| [OWN_VALUE, OWN_NAME].map(|name| Arc::new(of_job(name).into_iter().collect())));
     labels.retain(|(key, _)| !OF_AGENT.contains(key));
-    let defaults: &[(&str, &str)] = match framework {
-        Framework::Batch if labels.is_empty() => return Arc::clone(&OF_JOBS[usize::from(name == OWN_NAME)]),
-        Framework::Batch => &of_job(name),
-        Framework::Ray => {
-            let (role, name) = if is_fixed(group) { ("head", "headgroup") } else { ("worker", group.as_str()) };
-            labels.extend([("ray.io/cluster", OWN_VALUE), ("ray.io/group", name), ("ray.io/node-type", role)]);
-            &RAY_DEFAULTS
-        }
-        Framework::Spark => {
-            labels.extend([
-                ("spark-app-name", OWN_VALUE),
-                ("spark-app-selector", OWN_VALUE),
-                ("spark-role", spark_role(group)),
-                ("sparkoperator.k8s.io/app-name", name),
-                ("sparkoperator.k8s.io/launched-by-spark-operator", "true"),
-                ("sparkoperator.k8s.io/submission-id", OWN_VALUE),
-            ]);
-            &[]
-        }
-    };
-    Arc::new(defaults.iter().copied().chain(labels).collect())
+    framework.read_hook().pod_labels(group, name, labels)
 }
 
 /// Returns the labels of pods whose controller's own labels are unknown.
 pub(super) fn of_author(labels: Labels<'_>) -> Arc<LabelSet> {
     Arc::new(labels.into_iter().filter(|(key, _)| !OF_AGENT.contains(key)).collect())
-}
-
-fn of_job(name: &str) -> [(&str, &str); 4] {
-    JOB_LABELS.map(|key| (key, if JOB_NAME.contains(&key) { name } else { OWN_VALUE }))
-}
-
-/// Returns a group's role, as in the names of Spark's properties.
-pub(super) fn spark_role(group: &GroupName) -> &'static str {
-    if is_fixed(group) { "driver" } else { "executor" }
 }
 
 impl WorkloadSpec {
@@ -106,9 +58,8 @@ impl WorkloadSpec {
             return Some(Arc::clone(stored));
         }
         let mut labels: Labels<'_> = self.pod_template.iter().flat_map(|template| template.labels()).collect();
-        if let Some(spark) = &self.spark {
-            let prefix = format!("spark.kubernetes.{}.label.", spark_role(group));
-            labels.extend(spark.conf.iter().filter_map(|(key, value)| Some((key.strip_prefix(&prefix)?, &**value))));
+        if let Some(hook) = self.section_hook() {
+            labels.extend(hook.section_labels(self, group));
         }
         let name = if self.run_policy().is_some() { OWN_NAME } else { OWN_VALUE };
         Some(of_pods(self.framework().ok()?, group, name, labels))
@@ -165,11 +116,15 @@ impl GroupLabels<'_> {
         if !self.is_complete && self.labels.get(key).is_none() && !OF_AGENT.contains(&key) {
             return None;
         }
-        let unpredictable = UNPREDICTABLE.iter().find(|(label, _)| *label == key);
+        let is_unpredictable = |framework: Framework| {
+            OF_CLUSTER.contains(&key) || framework.read_hook().unpredictable_labels().contains(&key)
+        };
         if requirement.values != [SAME_VALUE] {
-            return unpredictable.is_none().then(|| vec![requirement.clone()]);
+            // It may select the pods of any workload.
+            let is_planned = !Framework::ALL.into_iter().any(is_unpredictable);
+            return is_planned.then(|| vec![requirement.clone()]);
         }
-        if unpredictable.is_some_and(|(_, framework)| framework.is_none_or(|only| only == self.framework)) {
+        if is_unpredictable(self.framework) {
             return None;
         }
         let operator = requirement.operator;

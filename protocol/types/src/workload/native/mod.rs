@@ -8,19 +8,17 @@ mod accelerators;
 mod complete;
 mod defined;
 mod field;
-mod job;
+mod hooks;
 mod labels;
 mod level_6;
 mod parts;
 mod pod;
 mod policy;
-mod ray;
 mod reading;
 mod references;
 mod revision;
 mod rules;
 mod selectors;
-mod spark;
 mod template;
 #[cfg(test)]
 mod tests;
@@ -47,12 +45,11 @@ use crate::resources::Span;
 
 pub(super) use accelerators::is_device;
 pub use complete::{DEFAULT_REQUESTS_ANNOTATION, DefaultRequests};
+pub use hooks::{INTERACTIVE_MODE, SPARK_CONF_VOLUME, SPARK_SUBMIT_ANNOTATION, memory_beside_heap, spark_container};
 pub use parts::{field_path, pod_templates, priority_class_uses, visit_claim_templates, visit_config_maps};
 pub use policy::{RESTART_ANNOTATION, Restart, RunPolicy, SuccessRule};
-pub use ray::INTERACTIVE_MODE;
-pub use references::{Reference, References, SPARK_CONF_VOLUME, SPARK_SUBMIT_ANNOTATION};
+pub use references::{Reference, References};
 pub(super) use rules::change as change_rules;
-pub use spark::{memory_beside_heap, spark_container};
 pub use template::{MAIN_CONTAINER, MAX_POD_TEMPLATE, PodTemplate};
 
 /// The longest manifest, in bytes of JSON. It must fit into the record of an attempt, with
@@ -289,12 +286,6 @@ impl NativeManifest {
             None => self.read(&self.object(), FIELD, Reading { objects, ..Reading::default() }).1.errors,
         }
     }
-
-    /// Returns a Spark property of the manifest.
-    pub fn spark_property(&self, name: &str) -> Option<String> {
-        let conf = self.object();
-        Some(conf.get("spec")?.get("sparkConf")?.get(name)?.as_str()?.to_owned())
-    }
 }
 
 impl Serialize for NativeManifest {
@@ -402,21 +393,12 @@ fn read(object: &Value, field: &str, reading: Reading<'_>, findings: &mut Findin
         let gang = defined::gang(definition, &root, reading, findings);
         return findings.errors.is_empty().then_some(NativeGang { has_claims: findings.has_claims, ..gang });
     };
-    let mut gang = match framework {
-        Framework::Ray => ray::gang(&spec, reading, findings),
-        Framework::Spark => spark::gang(&root, reading, findings),
-        Framework::Batch => job::gang(&spec, reading, findings),
-    };
+    let hook = framework.read_hook();
+    let mut gang = hook.gang(&root, reading, findings);
     if reading.is_for_level_6 {
         gang.labels.clear();
     } else {
-        let mut policy = findings.on_submission(|findings| match framework {
-            Framework::Ray => policy::operators::ray(&spec, findings),
-            Framework::Spark => policy::operators::spark(&spec, findings),
-            Framework::Batch => policy::job::read(&root, reading.objects, findings),
-        });
-        gang.is_from_spark_submit =
-            framework == Framework::Spark && object["metadata"]["annotations"][SPARK_SUBMIT_ANNOTATION] == "true";
+        let mut policy = findings.on_submission(|findings| hook.run_policy(&root, reading, findings));
         policy.needs_support |= findings.selects_own_name;
         gang.policy = Some(Box::new(policy));
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::accelerators::{SHARED, accelerators, is_device};
+use super::accelerators::{BadDevices, SHARED, accelerators, is_device};
 use super::complete::DefaultRequests;
 use super::field::{Findings, ManifestField};
 use super::reading::Reading;
@@ -86,12 +86,10 @@ pub(super) fn need(
             accelerators(resource, *units, &level_6::without_cloud_models(&constraints))
         }
         [(resource, units)] => accelerators(resource, *units, &constraints),
-        [(one, _), (other, _), ..] => {
-            Err(format!("it requests {one} and {other}: a pod can use only one kind of device"))
-        }
+        [(one, _), (other, _), ..] => Err(BadDevices::SeveralKinds(one.to_string(), other.to_string())),
     };
-    let named = accelerators.and_then(|found| Ok((found, GroupName::new(name).map_err(|cause| cause.to_string())?)));
-    let ((gpu_milli, skus), name) = named.map_err(|problem| pod.report(problem, findings)).ok()?;
+    let (gpu_milli, skus) = accelerators.map_err(|problem| pod.report(problem.to_string(), findings)).ok()?;
+    let name = GroupName::new(name).map_err(|problem| pod.report(problem.to_string(), findings)).ok()?;
     constraints.resources = others.iter().map(|(resource, units)| (resource.to_string(), *units)).collect();
     constraints.has_equal_models = skus.len() > 1;
     for (resource, _) in extended().filter(|(resource, _)| **resource != *GPU && !resource.starts_with(SLICE)) {

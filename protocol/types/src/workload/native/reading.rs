@@ -101,7 +101,7 @@ impl WorkloadSpec {
 
     fn has_unplanned_rules_outside_manifest(&self) -> bool {
         self.pod_template.as_ref().is_some_and(|template| template.has_unplanned_rules(self))
-            || self.spark.as_ref().is_some_and(|spark| spark.conf.keys().any(|name| rules::spark::is_rule(name)))
+            || self.section_hook().is_some_and(|hook| hook.has_unplanned_rules(self))
     }
 
     /// Returns true if a group gets its GPUs from the workload's own claim templates.

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::complete::{DefaultRequests, add_requests, entry};
 use crate::kinds::{Catalog, RUNTIME_API, RUNTIME_KIND, set_at};
+use crate::kubernetes::{MergeRules, StrategicMerge};
 use crate::workload::{Companion, CompanionKind, SpecError};
 
 /// The label by which a runtime says what a job is for.
@@ -118,44 +119,56 @@ fn apply_settings(replicated: &mut Value, trainer: &Value, policy: &Value, defau
     add_requests(template, defaults);
 }
 
-/// Merges a patch as Kubernetes' strategic merge does. `null` changes nothing.
+/// Merges a patch as Trainer does.
 fn merge(value: &mut Value, patch: &Value) {
-    let Value::Object(changes) = patch else {
-        if !patch.is_null() {
-            value.clone_from(patch);
-        }
+    if patch.is_null() {
         return;
-    };
-    if !value.is_object() {
-        *value = json!({});
     }
-    for (name, change) in changes.iter().filter(|(_, change)| !change.is_null()) {
-        match (merge_key(name), &mut value[name], change) {
-            (Some(key), Value::Array(items), Value::Array(changes)) => merge_list(items, changes, key),
-            (_, field, _) => merge(field, change),
+    let mut patch = patch.clone();
+    keep_typed_fields(&mut patch);
+    // The runtime's own lists stay as they are, even if they repeat a key.
+    if value.as_object().is_some_and(serde_json::Map::is_empty) {
+        *value = patch;
+        return;
+    }
+    // A variable has either a value or a source.
+    let replaces_item = |item: &Value| item.get("value").or(item.get("valueFrom")).is_some();
+    let rules = MergeRules { merge_key, replaces_item, max_indexed_bytes: usize::MAX };
+    StrategicMerge::new(rules).merge(value, &patch).expect("the merge has no limit");
+}
+
+/// Removes what Trainer loses as it reads a patch into its structs: directives such as `$patch`, and nulls. The null
+/// `value` of a variable stays, because it stands for an empty text.
+fn keep_typed_fields(patch: &mut Value) {
+    match patch {
+        Value::Array(items) => items.iter_mut().for_each(keep_typed_fields),
+        Value::Object(fields) => {
+            fields.retain(|name, field| !name.starts_with('$') && (!field.is_null() || name == "value"));
+            fields.values_mut().for_each(keep_typed_fields);
         }
+        _ => {}
     }
 }
 
-fn merge_list(items: &mut Vec<Value>, changes: &[Value], key: &str) {
-    let mut positions: std::collections::HashMap<String, usize> =
-        items.iter().enumerate().map(|(position, item)| (item[key].to_string(), position)).collect();
-    for change in changes {
-        let position = *positions.entry(change[key].to_string()).or_insert(items.len());
-        match items.get_mut(position) {
-            // A variable has either a value or a source.
-            Some(item) if change.get("value").or(change.get("valueFrom")).is_some() => item.clone_from(change),
-            Some(item) => merge(item, change),
-            None => items.push(change.clone()),
-        }
-    }
-}
-
-fn merge_key(list: &str) -> Option<&'static str> {
+fn merge_key(list: &str, _items: &Value) -> Option<&'static str> {
     match list {
         "replicatedJobs" | "containers" | "initContainers" | "env" | "volumes" | "imagePullSecrets"
         | "schedulingGates" => Some("name"),
         "volumeMounts" => Some("mountPath"),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn patch_replaces_variables_but_deletes_nothing() {
+        let env = json!([{"name": "A", "valueFrom": {}}, {"name": "B", "value": "1"}]);
+        let mut pod = json!({"containers": [{"name": "node", "image": "kept", "env": env}]});
+        let env = json!([{"name": "A", "value": "2"}, {"name": "B", "value": null}]);
+        merge(&mut pod, &json!({"containers": [{"name": "node", "$patch": "delete", "image": null, "env": env}]}));
+        assert_eq!(pod, json!({"containers": [{"name": "node", "image": "kept", "env": env}]}));
     }
 }

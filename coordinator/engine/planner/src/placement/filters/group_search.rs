@@ -171,6 +171,6 @@ pub(crate) fn excluded_nodes(
             *closest = cause.max(*closest);
         }
     }
-    let mut causes = causes.into_values().map(|(nodes, cause)| ExcludedNodes { nodes, cause: shortened(cause) });
+    let mut causes = causes.into_values().map(|(nodes, cause)| ExcludedNodes::new(nodes, shortened(cause)));
     Some(with_others(causes.next()?, causes.take(2)))
 }

@@ -2,7 +2,6 @@
 
 mod failure_rules;
 pub(super) mod job;
-pub(super) mod operators;
 mod ranks;
 mod success_rules;
 
@@ -17,7 +16,7 @@ use crate::workload::{IndexSet, NativeManifest, SpecError, WorkloadSpec, check_n
 /// The annotation of a Job that chooses its [`Restart`]: `together` or `independent`.
 pub const RESTART_ANNOTATION: &str = "tidewater.dev/restart";
 /// The limit that stands for any number of retries, as in Kubernetes.
-const UNLIMITED: u32 = i32::MAX as u32;
+pub(super) const UNLIMITED: u32 = i32::MAX as u32;
 
 /// The pods that restart when one fails or is lost.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Record)]
@@ -111,7 +110,7 @@ fn natural(field: &ManifestField<'_>, findings: &mut Findings) -> Option<u64> {
 }
 
 /// Reads a number of retries or indexes, which has 32 bits in Kubernetes.
-fn count(field: &ManifestField<'_>, findings: &mut Findings) -> Option<u32> {
+pub(super) fn count(field: &ManifestField<'_>, findings: &mut Findings) -> Option<u32> {
     let count = u32::try_from(natural(field, findings)?).ok().filter(|count| *count <= UNLIMITED);
     if count.is_none() {
         field.report(format!("write at most {UNLIMITED}"), findings);
@@ -119,6 +118,6 @@ fn count(field: &ManifestField<'_>, findings: &mut Findings) -> Option<u32> {
     count
 }
 
-fn seconds(field: &ManifestField<'_>, findings: &mut Findings) -> Option<Span> {
+pub(super) fn seconds(field: &ManifestField<'_>, findings: &mut Findings) -> Option<Span> {
     natural(field, findings).map(|seconds| Span(seconds.saturating_mul(1000)))
 }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::kubernetes::cel::{Comparison, Conjunction, Operand};
 use crate::sku::{Sku, mig_profile};
 
 /// The GPU requirements in a request's selectors.
@@ -19,31 +20,22 @@ pub(super) struct DeviceSelector {
 impl DeviceSelector {
     /// Adds the conditions of an expression.
     pub(super) fn add(&mut self, expression: &str) {
-        let expression = expression.replace('\'', "\"");
-        let conditions: Vec<&str> = expression.split("&&").collect();
-        // Within other syntax, a comparison need not hold for the whole expression to be true.
-        let is_conjunction = !["||", "?", "//", "\\", "\"\"\""].iter().any(|syntax| expression.contains(syntax))
-            && conditions.iter().all(|condition| is_balanced(condition));
-        self.is_partial |= !is_conjunction;
-        for condition in conditions.into_iter().filter(|_| is_conjunction) {
-            self.is_partial |= self.add_condition(condition.trim()).is_none();
+        let conjunction = Conjunction::parse(expression);
+        self.is_partial |= conjunction.is_partial;
+        for comparison in &conjunction.comparisons {
+            self.is_partial |= self.add_comparison(comparison).is_none();
         }
     }
 
-    fn add_condition(&mut self, condition: &str) -> Option<()> {
-        let condition = condition.strip_prefix('(').and_then(|rest| rest.strip_suffix(')')).unwrap_or(condition);
-        let (subject, values): (&str, Vec<String>) = match condition.split_once("==") {
-            Some((subject, value)) => (subject, vec![serde_json::from_str(value).ok()?]),
-            None => {
-                let (subject, list) = condition.split_once(" in ")?;
-                (subject, serde_json::from_str(list).ok()?)
-            }
-        };
+    /// Returns `None` if the planner can't follow the comparison.
+    fn add_comparison(&mut self, comparison: &Comparison) -> Option<()> {
+        let values = comparison.accepted_texts()?;
         // The device class implies the driver and the type.
-        if subject.trim() == "device.driver" {
-            return Some(());
+        let Operand::Attribute { domain, name } = &comparison.operand else { return Some(()) };
+        if domain != "gpu.nvidia.com" {
+            return None;
         }
-        match subject.trim().strip_prefix("device.attributes[\"gpu.nvidia.com\"].")? {
+        match name.as_str() {
             "productName" => narrow(&mut self.models, values.iter().map(|name| Sku::from_driver(name)).collect()),
             "profile" => {
                 narrow(&mut self.profiles, values.iter().map(|name| mig_profile(name)).collect::<Option<_>>()?)
@@ -53,13 +45,6 @@ impl DeviceSelector {
         }
         Some(())
     }
-}
-
-/// Returns true if no string or bracket continues beyond this part of an expression.
-fn is_balanced(part: &str) -> bool {
-    let outside_strings: String = part.split('"').step_by(2).collect();
-    let count = |brackets: [char; 3]| outside_strings.matches(brackets).count();
-    part.matches('"').count().is_multiple_of(2) && count(['(', '[', '{']) == count([')', ']', '}'])
 }
 
 /// Limits a set, in which `None` stands for everything, to these values.

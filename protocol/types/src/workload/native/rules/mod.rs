@@ -4,8 +4,7 @@ mod affinity;
 mod claims;
 mod device_selector;
 pub(super) mod ports;
-pub(super) mod spark;
-mod volumes;
+pub(super) mod volumes;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -110,7 +109,7 @@ impl<'a> PodParts<'a> {
 }
 
 /// Returns the containers in a field, and the init containers that keep running beside them.
-fn running<'a>(spec: &ManifestField<'a>, field: &str, findings: &mut Findings) -> Vec<ManifestField<'a>> {
+pub(super) fn running<'a>(spec: &ManifestField<'a>, field: &str, findings: &mut Findings) -> Vec<ManifestField<'a>> {
     let mut containers = spec.get(field).list(findings);
     let starting = spec.get("initContainers").list(findings);
     containers.extend(starting.into_iter().filter(super::pod::is_sidecar));
@@ -122,7 +121,7 @@ pub(super) fn is_in_bytes(resource: &str) -> bool {
     resource == "ephemeral-storage" || (resource.starts_with(HUGE_PAGES) && !resource.contains('/'))
 }
 
-fn object(kind: ObjectKind, name: &str) -> ObjectUse {
+pub(super) fn object(kind: ObjectKind, name: &str) -> ObjectUse {
     ObjectUse { kind, name: name.to_owned() }
 }
 

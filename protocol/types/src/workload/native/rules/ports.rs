@@ -4,9 +4,6 @@ use super::super::field::{Findings, ManifestField};
 use super::PodParts;
 use crate::kubernetes::HostPort;
 
-/// The port that KubeRay declares for Ray's metrics.
-pub(in super::super) const RAY_METRICS: u16 = 8080;
-
 pub(super) fn read(pod: &PodParts<'_>, findings: &mut Findings) -> Vec<HostPort> {
     let mut ports: Vec<_> = pod.added_ports.iter().filter(|_| pod.uses_host_network).copied().map(tcp).collect();
     for container in &pod.containers {
@@ -39,7 +36,7 @@ fn host_port(pod: &PodParts<'_>, field: &ManifestField<'_>, findings: &mut Findi
 }
 
 /// Reads the number of a port. Returns `None` for 0.
-pub(super) fn number(field: &ManifestField<'_>, findings: &mut Findings) -> Option<u16> {
+pub(in super::super) fn number(field: &ManifestField<'_>, findings: &mut Findings) -> Option<u16> {
     let port = field.value()?.as_u64().and_then(|port| u16::try_from(port).ok());
     if port.is_none() {
         field.report("write a port from 1 to 65535", findings);

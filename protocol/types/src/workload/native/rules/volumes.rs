@@ -38,7 +38,7 @@ pub(super) fn ephemeral_mib(volume: &ManifestField<'_>, findings: &mut Findings)
 }
 
 /// Reads a size. Capacities are rounded down too, so that a volume of exactly this size suffices.
-pub(super) fn mib(size: &ManifestField<'_>, findings: &mut Findings) -> Option<u64> {
+pub(in super::super) fn mib(size: &ManifestField<'_>, findings: &mut Findings) -> Option<u64> {
     size.amount(|quantity| quantity.mib(Round::Down), findings)
 }
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use super::super::labels::{GroupLabels, spark_role};
-use super::super::rules::{change, ports, spark};
+use super::super::labels::GroupLabels;
+use super::super::rules::{change, ports};
 use super::{PodAdditions, PodTemplate};
 use crate::ids::GroupName;
 use crate::kubernetes::{PodConstraints, PodRules};
@@ -46,11 +46,9 @@ impl PodAdditions {
 
     /// Returns the ports of the node that a group's pods take because their framework declares them.
     fn ports_of_framework(&self, workload: &WorkloadSpec, group: &GroupName) -> Vec<u16> {
-        match &workload.spark {
-            _ if !self.uses_host_network => vec![],
-            Some(own) => spark::declared_ports(spark_role(group), |name| own.conf.get(name).map(String::as_str)),
-            None if workload.ray.is_some() && !self.has_metrics_port => vec![ports::RAY_METRICS],
-            None => vec![],
+        match workload.section_hook() {
+            Some(hook) if self.uses_host_network => hook.declared_ports(workload, group, self.has_metrics_port),
+            _ => vec![],
         }
     }
 }

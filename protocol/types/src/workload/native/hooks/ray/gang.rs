@@ -1,10 +1,10 @@
 //! Requests of a `RayJob`: a head and groups of workers.
 
-use super::field::{Findings, ManifestField};
-use super::labels::{self, Labels};
-use super::reading::Reading;
-use super::rules::{PodParts, ports};
-use super::{NativeGang, pod};
+use crate::workload::native::field::{Findings, ManifestField};
+use crate::workload::native::labels::{self, Labels};
+use crate::workload::native::reading::Reading;
+use crate::workload::native::rules::{PodParts, ports};
+use crate::workload::native::{NativeGang, pod};
 use crate::workload::{Framework, MAX_MEMBERS};
 
 /// The submission mode in which a pod of its own submits the job, and prints its log.
@@ -13,12 +13,15 @@ pub(super) const JOB_MODE: &str = "K8sJobMode";
 pub const INTERACTIVE_MODE: &str = "InteractiveMode";
 /// The submission modes that are replaced by [`JOB_MODE`].
 pub(super) const REPLACED_MODES: [&str; 2] = ["HTTPMode", "SidecarMode"];
+/// The port that KubeRay declares for Ray's metrics.
+pub(super) const RAY_METRICS: u16 = 8080;
 /// KubeRay's default of `maxReplicas`.
 const UNLIMITED: u32 = i32::MAX as u32;
 
 pub(super) fn gang(spec: &ManifestField<'_>, reading: Reading<'_>, findings: &mut Findings) -> NativeGang {
     let mut gang = NativeGang::new(Framework::Ray);
-    let (selector, cluster) = (spec.get("clusterSelector"), spec.get("rayClusterSpec"));
+    let selector = spec.get("clusterSelector");
+    let cluster = spec.get("rayClusterSpec");
     if !selector.entries().is_empty() {
         selector.report("jobs on an existing Ray cluster are not supported: set rayClusterSpec instead", findings);
         return gang;
@@ -65,7 +68,7 @@ pub(super) fn gang(spec: &ManifestField<'_>, reading: Reading<'_>, findings: &mu
 fn pod_parts<'a>(group: &ManifestField<'a>, findings: &mut Findings) -> PodParts<'a> {
     let mut parts = PodParts::of(&group.get("template").get("spec"), findings);
     if !parts.containers.first().is_some_and(ports::has_metrics_port) {
-        parts.added_ports.push(ports::RAY_METRICS);
+        parts.added_ports.push(RAY_METRICS);
     }
     parts
 }
@@ -84,7 +87,8 @@ pub(super) fn group_name(written: &str) -> String {
 
 /// Checks that something will submit a job to the Ray cluster.
 fn check_submission(spec: &ManifestField<'_>, findings: &mut Findings) {
-    let (mode, entrypoint) = (spec.get("submissionMode"), spec.get("entrypoint"));
+    let mode = spec.get("submissionMode");
+    let entrypoint = spec.get("entrypoint");
     match mode.text(findings).unwrap_or(JOB_MODE) {
         INTERACTIVE_MODE => {
             let id = spec.get("jobId").as_str().filter(|id| !id.is_empty()).unwrap_or("NAME");
@@ -106,9 +110,10 @@ fn check_submission(spec: &ManifestField<'_>, findings: &mut Findings) {
     }
     if entrypoint.text(findings).is_none_or(|text| text.trim().is_empty()) {
         let submitter = spec.get("submitterPodTemplate").get("spec").get("containers").list(findings);
-        match submitter.first().is_some_and(|container| container.get("command").is_set()) {
-            true => findings.needs_level_3 = true,
-            false => entrypoint.report("it is empty: write the command that the job runs", findings),
+        if submitter.first().is_some_and(|container| container.get("command").is_set()) {
+            findings.needs_level_3 = true
+        } else {
+            entrypoint.report("it is empty: write the command that the job runs", findings)
         }
     }
 }
@@ -116,8 +121,10 @@ fn check_submission(spec: &ManifestField<'_>, findings: &mut Findings) {
 /// Returns the smallest and the largest number of a group's pods.
 fn members(worker: &ManifestField<'_>, autoscales: bool, findings: &mut Findings) -> (u32, u32) {
     let mut count = |name: &str, otherwise: u32| worker.get(name).count(findings).unwrap_or(otherwise);
-    let (least, most) = (count("minReplicas", 0), count("maxReplicas", UNLIMITED));
-    let (replicas, hosts) = (count("replicas", 0).max(least).min(most), count("numOfHosts", 1));
+    let least = count("minReplicas", 0);
+    let most = count("maxReplicas", UNLIMITED);
+    let replicas = count("replicas", 0).max(least).min(most);
+    let hosts = count("numOfHosts", 1);
     let fixed = |replicas: u32| (replicas.saturating_mul(hosts), replicas.saturating_mul(hosts));
     if !autoscales || least >= most {
         return fixed(replicas);

@@ -1,11 +1,11 @@
 //! Requests of a Kubernetes `Job`: one group of pods.
 
-use super::field::{Findings, ManifestField};
-use super::labels::{self, JOB_LABELS};
-use super::reading::Reading;
-use super::rules::PodParts;
-use super::{NativeGang, pod};
 use crate::workload::Framework;
+use crate::workload::native::field::{Findings, ManifestField};
+use crate::workload::native::labels::{self, JOB_LABELS};
+use crate::workload::native::reading::Reading;
+use crate::workload::native::rules::PodParts;
+use crate::workload::native::{NativeGang, pod};
 
 /// The default name of groups.
 const GROUP: &str = "workers";

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::super::field::{Findings, ManifestField};
-use super::{PodParts, object, ports, running, volumes::mib};
 use crate::kubernetes::ObjectKind;
+use crate::workload::native::field::{Findings, ManifestField};
+use crate::workload::native::rules::volumes::mib;
+use crate::workload::native::rules::{PodParts, object, ports, running};
 
 /// Spark replaces this in the name of a claim that it creates for each pod.
 const ON_DEMAND: &str = "OnDemand";
@@ -12,7 +13,7 @@ const ON_DEMAND: &str = "OnDemand";
 const EXPORTER_PORT: u16 = 8090;
 
 /// Returns the parts of the pods of a role, `driver` or `executor`. `spec` is that of their application.
-pub(in super::super) fn parts<'a>(spec: &ManifestField<'a>, role: &str, findings: &mut Findings) -> PodParts<'a> {
+pub(super) fn parts<'a>(spec: &ManifestField<'a>, role: &str, findings: &mut Findings) -> PodParts<'a> {
     let own = spec.get(role);
     let conf = spec.get("sparkConf");
     let mut pod = PodParts::of(&own.get("template").get("spec"), findings);
@@ -31,7 +32,7 @@ pub(in super::super) fn parts<'a>(spec: &ManifestField<'a>, role: &str, findings
 }
 
 /// Returns the container ports that Spark declares for a role.
-pub(in super::super) fn declared_ports<'a>(role: &str, property: impl Fn(&str) -> Option<&'a str>) -> Vec<u16> {
+pub(super) fn declared_ports<'a>(role: &str, property: impl Fn(&str) -> Option<&'a str>) -> Vec<u16> {
     let port = |name, default: u16| property(name).and_then(|text| text.trim().parse().ok()).unwrap_or(default);
     let blocks = port("spark.blockManager.port", 7079);
     let mut ports = match role {
@@ -47,7 +48,7 @@ pub(in super::super) fn declared_ports<'a>(role: &str, property: impl Fn(&str) -
 }
 
 /// Returns true if a property gives pods a node selector or a volume claim.
-pub(in super::super) fn is_rule(property: &str) -> bool {
+pub(super) fn is_rule(property: &str) -> bool {
     let Some(rest) = property.strip_prefix("spark.kubernetes.") else { return false };
     let rest = rest.strip_prefix("driver.").or(rest.strip_prefix("executor.")).unwrap_or(rest);
     rest.starts_with("node.selector.") || rest.starts_with("volumes.persistentVolumeClaim.")

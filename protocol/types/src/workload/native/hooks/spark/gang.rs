@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 
-use super::field::{Findings, ManifestField};
-use super::labels::{self, Labels};
-use super::reading::Reading;
-use super::{NativeGang, pod, rules, selectors};
 use crate::kubernetes::{GPU, Quantity, Round, Takes};
+use crate::workload::native::field::{Findings, ManifestField};
+use crate::workload::native::labels::{self, Labels};
+use crate::workload::native::reading::Reading;
+use crate::workload::native::{NativeGang, pod, selectors};
 use crate::workload::{Framework, GroupNeed, MAX_MEMBERS};
 
 /// The smallest memory overhead of a JVM beside its heap, in MiB.
@@ -49,7 +49,8 @@ pub(super) fn gang(application: &ManifestField<'_>, reading: Reading<'_>, findin
 
 /// Returns the smallest and the largest number of executors.
 fn executors(spec: &ManifestField<'_>, findings: &mut Findings) -> (u32, u32) {
-    let (conf, dynamic) = (spec.get("sparkConf"), spec.get("dynamicAllocation"));
+    let conf = spec.get("sparkConf");
+    let dynamic = spec.get("dynamicAllocation");
     let instances = spec.get("executor").get("instances").or(conf.get("spark.executor.instances"));
     let count = instances.count_or_property(findings);
     let is_in_fields = dynamic.get("enabled").is_true();
@@ -97,7 +98,8 @@ impl<'a> Role<'_, 'a> {
 
     /// Returns the properties with such a prefix, each with the rest of its name.
     fn properties(&self, prefix: &str) -> Vec<(&'a str, ManifestField<'a>)> {
-        let (prefix, all) = (prefix.replace('*', self.name), self.spec.get("sparkConf").entries());
+        let prefix = prefix.replace('*', self.name);
+        let all = self.spec.get("sparkConf").entries();
         all.into_iter().filter_map(|(name, value)| Some((name.strip_prefix(&prefix)?, value))).collect()
     }
 
@@ -129,7 +131,8 @@ impl<'a> Role<'_, 'a> {
     }
 
     fn group(&self, name: &str, count: u32, reading: Reading<'_>, findings: &mut Findings) -> Option<GroupNeed> {
-        let (part, template) = (self.spec.get(self.name), self.field("template").get("spec"));
+        let part = self.spec.get(self.name);
+        let template = self.field("template").get("spec");
         pod::check_node_name(&template, findings);
         let file = self.property("spark.kubernetes.*.podTemplateFile");
         if file.is_set() {
@@ -150,7 +153,7 @@ impl<'a> Role<'_, 'a> {
         let node_selector = self.node_selector(reading);
         let constraints = selectors::constraints(&[&part, &template, self.spec], &node_selector, reading, findings);
         let mut group = pod::need(&part, name, count, &all, constraints, reading, findings)?;
-        rules::spark::parts(self.spec, self.name, findings).add_rules(&mut group, &all, reading, findings);
+        super::pod_rules::parts(self.spec, self.name, findings).add_rules(&mut group, &all, reading, findings);
         Some(group)
     }
 

@@ -165,14 +165,29 @@ impl FreeCapacity<'_> {
     }
 }
 
+/// Why the members of an order don't fit on their nodes.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum AssignError {
+    #[error("the order has {0} members; at most {MAX_MEMBERS} are allowed")]
+    TooManyMembers(u64),
+    #[error("node {0} is not in this cluster's table")]
+    UnknownNode(NodeName),
+    #[error("node {node} has {}, but group {group} is placed on {wanted}", has.as_ref().map_or("no GPUs", Sku::as_str))]
+    OtherModel { node: NodeName, group: GroupName, has: Option<Sku>, wanted: Sku },
+    #[error("node {node} allocates its GPUs {given}, but a member of group {group} needs {asked}")]
+    OtherShares { node: NodeName, group: GroupName, given: String, asked: Gpus },
+    #[error("node {node}: a member of group {group} needs {needs} {unit}, but {free} are free")]
+    TooLittleFree { node: NodeName, group: GroupName, unit: &'static str, needs: String, free: u64 },
+}
+
 /// Chooses devices for all members, or explains with numbers what is missing. Changes nothing.
 pub(crate) fn assign<'a>(
     placed: &'a [GroupPlacement],
     room: impl Fn(&NodeName) -> Option<FreeCapacity<'a>>,
-) -> Result<Assignment, String> {
+) -> Result<Assignment, AssignError> {
     let asked: u64 = placed.iter().flat_map(|p| &p.nodes).map(|n| u64::from(n.members)).sum();
     if asked > u64::from(MAX_MEMBERS) {
-        return Err(format!("the order has {asked} members; at most {MAX_MEMBERS} are allowed"));
+        return Err(AssignError::TooManyMembers(asked));
     }
     let mut rooms: BTreeMap<&NodeName, FreeCapacity<'a>> = BTreeMap::new();
     let mut groups: Vec<Vec<MemberAssignment>> = vec![vec![]; placed.len()];
@@ -186,33 +201,46 @@ fn assign_group<'a>(
     placement: &'a GroupPlacement,
     rooms: &mut BTreeMap<&'a NodeName, FreeCapacity<'a>>,
     room: &impl Fn(&NodeName) -> Option<FreeCapacity<'a>>,
-) -> Result<Vec<MemberAssignment>, String> {
-    let each = &placement.each;
+) -> Result<Vec<MemberAssignment>, AssignError> {
+    let GroupPlacement { group, each, .. } = placement;
     let mut members = vec![];
     for on in &placement.nodes {
         let node = &on.node;
         if !rooms.contains_key(node) {
-            let found = room(node).ok_or_else(|| format!("node {node} is not in this cluster's table"))?;
+            let found = room(node).ok_or_else(|| AssignError::UnknownNode(node.clone()))?;
             rooms.insert(node, found);
         }
         let left = rooms.get_mut(node).expect("it was just put in");
-        if each.gpu_milli > 0 && placement.sku.is_some() && placement.sku.as_ref() != left.sku {
-            let has = left.sku.map_or("no GPUs", Sku::as_str);
-            let wants = placement.sku.as_ref().map_or("", Sku::as_str);
-            return Err(format!("node {node} has {has}, but group {} is placed on {wants}", placement.group));
+        if each.gpu_milli > 0
+            && let Some(wanted) = &placement.sku
+            && left.sku != Some(wanted)
+        {
+            return Err(AssignError::OtherModel {
+                node: node.clone(),
+                group: group.clone(),
+                has: left.sku.cloned(),
+                wanted: wanted.clone(),
+            });
         }
         if left.sharing.takes(each.gpu_milli).is_none() {
-            let (group, asked) = (&placement.group, Gpus(each.gpu_milli));
             let given = match left.sharing {
                 Sharing::Parts(parts) => format!("in {parts} parts each"),
                 Sharing::Any | Sharing::Whole => "whole".to_owned(),
             };
-            return Err(format!("node {node} allocates its GPUs {given}, but a member of group {group} needs {asked}"));
+            return Err(AssignError::OtherShares {
+                node: node.clone(),
+                group: group.clone(),
+                given,
+                asked: Gpus(each.gpu_milli),
+            });
         }
         for _ in 0..on.members {
-            let short = |what: &str, needs: String, has: u64| {
-                let group = &placement.group;
-                format!("node {node}: a member of group {group} needs {needs} {what}, but {has} are free")
+            let short = |unit, needs, free| AssignError::TooLittleFree {
+                node: node.clone(),
+                group: group.clone(),
+                unit,
+                needs,
+                free,
             };
             if each.cpu_milli > left.cpu_milli {
                 return Err(short("thousandths of a core", each.cpu_milli.to_string(), left.cpu_milli));

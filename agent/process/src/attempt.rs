@@ -5,12 +5,11 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use agent_runtime::clock;
 use agent_runtime::guard::durable;
 use agent_runtime::guard::record::{Ending, GuardRecord, Stop};
 use agent_runtime::guard::socket::Status;
-use agent_runtime::span;
 use agent_runtime::tokens::{self, AttemptTokens};
+use agent_runtime::{clock, span};
 use protocol::control::AttemptState;
 use protocol::errors::FailureClass;
 use protocol::ids::AttemptId;
@@ -18,10 +17,11 @@ use tokio::process::{Child, Command};
 use tokio::sync::watch;
 use tracing::Instrument;
 
-use super::link::Link;
-use super::settle::SettleError;
-use super::tokens::TokenFiles;
-use super::{AttemptOrder, Handle, Inner, RuntimeError, blocking, code, final_state, prepare, settle, unreadable};
+use crate::link::Link;
+use crate::prepare_error::PrepareError;
+use crate::settle::{self, SettleError};
+use crate::tokens::TokenFiles;
+use crate::{AttemptOrder, Handle, Inner, RuntimeError, blocking, code, final_state, prepare, unreadable};
 
 /// Time before another attempt to connect to a guard that doesn't listen yet.
 const RETRY: Duration = Duration::from_millis(20);
@@ -40,7 +40,7 @@ pub(super) async fn run(inner: Arc<Inner>, record: GuardRecord, handle: Handle, 
         unpacked.map_err(|error| failed(error.class(), error.to_string()))?;
         start_guard(&inner, &record, &handle, &order)
             .await
-            .map_err(|message| failed(FailureClass::Infrastructure, message))
+            .map_err(|error| failed(FailureClass::Infrastructure, error.to_string()))
     };
     let started = tokio::select! {
         // An existing stop order has priority over a quick preparation.
@@ -62,11 +62,13 @@ async fn start_guard(
     record: &GuardRecord,
     handle: &Handle,
     order: &AttemptOrder,
-) -> Result<(Child, AttemptTokens), String> {
+) -> Result<(Child, AttemptTokens), PrepareError> {
     let attempt = order.launch.attempt;
     let mut tokens = AttemptTokens::of(&order.launch, inner.tokens.get().cloned(), tokens::random);
     let files = TokenFiles::of(record);
-    files.make(order.launch.spec.tokens.len()).map_err(|e| format!("can't create the folder of its tokens: {e}"))?;
+    files
+        .make(order.launch.spec.tokens.len())
+        .map_err(|e| PrepareError::io("can't create the folder of its tokens", e))?;
     let waits = |waiting_for| async move {
         let state = AttemptState::Starting { waiting_for };
         if *handle.state.borrow() != state {
@@ -94,11 +96,11 @@ async fn start_guard(
     let planned = record.clone();
     blocking(move || durable::write_json(&planned.path("plan.json"), &plan))
         .await
-        .map_err(|e| format!("cannot write the attempt's plan: {e}"))?;
+        .map_err(|e| PrepareError::io("cannot write the attempt's plan", e))?;
     inner.emit(attempt, handle, AttemptState::Starting { waiting_for: "its guard".into() }).await;
-    let own_log = |e| format!("cannot open the guard's log: {e}");
+    let own_log = |e| PrepareError::io("cannot open the guard's log", e);
     let log = std::fs::File::create(record.path("logs/guard.log")).map_err(own_log)?;
-    let (program, arguments) = inner.config.guard.split_first().ok_or("no guard program is configured")?;
+    let (program, arguments) = inner.config.guard.split_first().ok_or(PrepareError::NoGuard)?;
     Command::new(program)
         .args(arguments)
         .arg(record.dir())
@@ -107,7 +109,7 @@ async fn start_guard(
         .stderr(log)
         .spawn()
         .map(|child| (child, tokens))
-        .map_err(|e| format!("cannot start the guard {}: {e}", program.display()))
+        .map_err(|e| PrepareError::io(format!("cannot start the guard {}", program.display()), e))
 }
 
 async fn wait_for_stop(stop: &mut watch::Receiver<Option<Stop>>) -> Stop {

@@ -8,16 +8,17 @@ use agent_runtime::members::Member;
 use agent_runtime::task;
 use protocol::workload::{Rendezvous, RendezvousValue};
 
-use super::ports::free_ports;
-use super::prepare::Layout;
+use crate::ports::free_ports;
+use crate::prepare::Layout;
+use crate::prepare_error::PrepareError;
 
 /// Time that the other members get to end before they are killed, once one member failed, in ms.
 const END_GRACE_MS: u64 = 5_000;
 
-/// Creates the plan. The error is shown to the user.
-pub(super) fn plan(layout: &Layout<'_>) -> Result<Plan, String> {
-    let spec = layout.order.launch.spec.batch.as_ref().ok_or("the specification has no batch")?;
-    let [port] = free_ports().map_err(|e| format!("no free port on 127.0.0.1: {e}"))?;
+/// Creates the plan.
+pub(super) fn plan(layout: &Layout<'_>) -> Result<Plan, PrepareError> {
+    let spec = layout.order.launch.spec.batch.as_ref().ok_or(PrepareError::NoSection("batch"))?;
+    let [port] = free_ports().map_err(|e| PrepareError::io("no free port on 127.0.0.1", e))?;
     let processes = layout
         .members
         .iter()

@@ -17,11 +17,13 @@ mod logs;
 mod page;
 mod ports;
 mod prepare;
+mod prepare_error;
 mod python;
 mod ray;
 mod retention;
 mod settle;
 mod spark;
+mod spark_java;
 mod tokens;
 mod unreadable;
 mod users;
@@ -43,6 +45,7 @@ use protocol::workload::Framework;
 use serde::Deserialize;
 use tokio::sync::{mpsc, watch};
 
+pub use frameworks::provision;
 pub use logs::{LogError, LogFile, LogStream};
 pub use python::{Progress, ProvisionError};
 pub use ray::install as install_ray;
@@ -480,15 +483,6 @@ impl Runtime for ProcessRuntime {
 
     async fn frameworks(&self) -> Vec<FrameworkCheck> {
         frameworks::check().await
-    }
-}
-
-/// Installs the dependencies of a framework in a cache; see [`ProcessRuntime::provision`].
-pub async fn provision(cache_dir: &Path, framework: Framework, progress: Progress) -> Result<(), ProvisionError> {
-    match framework {
-        Framework::Ray => python::PythonEnv::ray().ready(cache_dir, progress).await.map(drop),
-        Framework::Spark => python::PythonEnv::spark().ready(cache_dir, progress).await.map(drop),
-        Framework::Batch => Ok(()),
     }
 }
 

@@ -13,8 +13,9 @@ use agent_runtime::members;
 use bytes::Bytes;
 use protocol::log_lines::LinePrefix;
 use protocol::log_position::LogHints;
+use protocol::workload::Framework;
 
-use super::{AttemptOrder, blocking};
+use crate::{AttemptOrder, blocking};
 
 /// Interval at which a followed log is checked.
 const POLL: Duration = Duration::from_millis(200);
@@ -86,7 +87,7 @@ fn segments(record: &GuardRecord) -> Result<Vec<(String, Vec<Segment>)>, LogErro
 pub(super) fn worker(record: &GuardRecord, number: u32) -> Result<String, LogError> {
     let order: Option<AttemptOrder> = AttemptOrder::read(record)?;
     let launch = order.ok_or(LogError::Unknown)?.launch;
-    if launch.spec.spark.is_some() {
+    if launch.spec.framework().is_ok_and(Framework::has_driver) {
         return Ok(format!("executor-{number}"));
     }
     let (group, index) = members::worker(&launch, number).ok_or(LogError::Unknown)?;

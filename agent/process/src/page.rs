@@ -13,7 +13,7 @@ use protocol::tunnel::{Service, Target};
 use protocol::workload::Framework;
 use tokio::net::TcpStream;
 
-use super::{AttemptOrder, Inner, blocking, exec, logs, ray, spark};
+use crate::{AttemptOrder, Inner, blocking, exec, frameworks, logs};
 
 /// Time that a page may take to finish its response after the client closed its direction. After a
 /// longer silence, the connection is closed.
@@ -82,11 +82,7 @@ async fn connect(port: u16) -> io::Result<TcpStream> {
 fn find(record: &GuardRecord) -> io::Result<Option<(Framework, Option<PageAddress>)>> {
     let order: Option<AttemptOrder> = AttemptOrder::read(record)?;
     let Some(framework) = order.and_then(|order| order.launch.spec.framework().ok()) else { return Ok(None) };
-    let place = match framework {
-        Framework::Ray => ray::page(record)?,
-        Framework::Spark => spark::page(record)?,
-        Framework::Batch => None,
-    };
+    let place = frameworks::page(framework, record)?;
     Ok(Some((framework, place)))
 }
 

@@ -1,17 +1,17 @@
-//! Creation of a guard's plan from an order: the steps that all frameworks share, and the choice of
-//! the framework's module.
+//! Creation of a guard's plan from an order: the steps that all frameworks share.
 
 use std::path::PathBuf;
 
 use agent_runtime::guard::plan::Plan;
 use agent_runtime::guard::record::GuardRecord;
 use agent_runtime::members::{Member, members};
-use protocol::workload::{Features, Framework};
+use protocol::workload::Features;
 
-use super::environment::BaseEnvironment;
-use super::python::Progress;
-use super::users::{self, JobUsers, STATUS};
-use super::{AttemptOrder, Inner, batch, blocking, ray, spark};
+use crate::environment::BaseEnvironment;
+use crate::prepare_error::PrepareError;
+use crate::python::Progress;
+use crate::users::{self, JobUsers, STATUS};
+use crate::{AttemptOrder, Inner, blocking, frameworks};
 
 /// The input for each framework's plan.
 pub(super) struct Layout<'a> {
@@ -39,28 +39,20 @@ impl Layout<'_> {
     }
 }
 
-/// Installs the dependencies of the attempt and creates its plan. The error is shown to the user.
+/// Installs the dependencies of the attempt and creates its plan.
 pub(super) async fn plan(
     inner: &Inner,
     record: &GuardRecord,
     order: &AttemptOrder,
     progress: Progress,
-) -> Result<Plan, String> {
-    let framework = order.launch.spec.framework().map_err(|e| e.to_string())?;
+) -> Result<Plan, PrepareError> {
+    let framework = order.launch.spec.framework()?;
     if let Some(secret) = order.launch.spec.secrets.first() {
-        let cluster = &inner.config.cluster;
-        return Err(format!(
-            "it needs Secret {}, but {cluster} runs workloads as processes, without secrets; set \
-             spec.placement.regions.require to regions with Kubernetes clusters",
-            secret.name
-        ));
+        return Err(PrepareError::Secret { secret: secret.name.to_string(), cluster: inner.config.cluster.clone() });
     }
     // The coordinators place no such workload here, unless this cluster's agent was another until a moment ago.
     if let Some(feature) = order.launch.spec.features().first_missing_in(Features::OF_PROCESSES) {
-        let (cluster, others) = (&inner.config.cluster, feature.supported_by());
-        return Err(format!(
-            "{cluster} runs workloads as processes, so it can't apply {feature}; submit it to {others}"
-        ));
+        return Err(PrepareError::Unsupported { feature, cluster: inner.config.cluster.clone() });
     }
     let code = order.launch.spec.code.as_ref().map(|_| super::code::directory(record));
     let written = order.launch.spec.working_dir.as_ref().map(PathBuf::from);
@@ -72,19 +64,9 @@ pub(super) async fn plan(
         base: BaseEnvironment::of(&order.launch, &inner.config, record),
         working_dir,
     };
-    super::private_dir(&record.path(STATUS)).map_err(|e| format!("can't create its folder {STATUS}: {e}"))?;
-    let mut plan = match framework {
-        Framework::Batch => batch::plan(&layout),
-        Framework::Ray => {
-            let python = ray::install(&inner.config.cache_dir, progress).await?;
-            let scratch = scratch(inner, order).await?;
-            ray::plan(&layout, &python, &scratch)
-        }
-        Framework::Spark => {
-            let python = spark::install(&inner.config.cache_dir, progress).await?;
-            spark::plan(&layout, &python)
-        }
-    }?;
+    super::private_dir(&record.path(STATUS))
+        .map_err(|cause| PrepareError::io(format!("can't create its folder {STATUS}"), cause))?;
+    let mut plan = frameworks::plan(framework, inner, &layout, progress).await?;
     plan.scratch.extend(code);
     if inner.config.users == JobUsers::Own {
         let user = users::new_user();
@@ -97,7 +79,7 @@ pub(super) async fn plan(
 
 /// Creates a folder with a short path for this attempt. Ray's sockets are several levels below it,
 /// and the length of their paths is limited.
-async fn scratch(inner: &Inner, order: &AttemptOrder) -> Result<PathBuf, String> {
+pub(crate) async fn scratch(inner: &Inner, order: &AttemptOrder) -> Result<PathBuf, PrepareError> {
     let (parent, mode) = (inner.config.runtime_dir.clone(), inner.config.users.mode_of_parents());
     let attempt = order.launch.attempt;
     let dir = parent.join(format!("{:012x}-{}", attempt.workload.0 & 0xffff_ffff_ffff, attempt.number));
@@ -108,7 +90,7 @@ async fn scratch(inner: &Inner, order: &AttemptOrder) -> Result<PathBuf, String>
         super::private_dir(&made)
     })
     .await
-    .map_err(|e: std::io::Error| format!("can't create the folder {}: {e}", dir.display()))?;
+    .map_err(|e| PrepareError::io(format!("can't create the folder {}", dir.display()), e))?;
     Ok(dir)
 }
 

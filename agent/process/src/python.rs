@@ -55,11 +55,11 @@ pub enum ProvisionError {
 #[derive(Debug, Clone)]
 pub(super) struct PythonEnv {
     /// Its name for people, such as `Ray 2.52.1`.
-    title: &'static str,
+    pub title: &'static str,
     /// Its name in the folder's name.
-    key: &'static str,
+    pub key: &'static str,
     /// Its packages in pip's notation.
-    packages: &'static [&'static str],
+    pub packages: &'static [&'static str],
 }
 
 /// A Python installation of this machine.
@@ -70,20 +70,6 @@ pub(super) struct Python {
 }
 
 impl PythonEnv {
-    /// Returns the environment for Ray: Ray with its job server and Ray Train, and numpy for the examples.
-    pub(super) fn ray() -> Self {
-        Self {
-            title: "Ray 2.52.1",
-            key: "ray-train-2.52.1",
-            packages: &["ray[default,train]==2.52.1", "numpy>=1.26,<3"],
-        }
-    }
-
-    /// Returns the environment for PySpark, which contains all of Spark.
-    pub(super) fn spark() -> Self {
-        Self { title: "Spark 4.0.1", key: "spark-4.0.1", packages: &["pyspark==4.0.1"] }
-    }
-
     /// Returns the environment's Python program, and installs the environment if necessary.
     pub(super) async fn ready(&self, cache: &Path, progress: Progress) -> Result<PathBuf, ProvisionError> {
         self.ready_with(find_python().await?, cache, progress).await

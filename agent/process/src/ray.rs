@@ -17,13 +17,14 @@ use protocol::control::LaunchOrder;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::environment::BaseEnvironment;
-use super::page::PageAddress;
-use super::ports::free_ports;
-use super::prepare::Layout;
-use super::python::{Progress, PythonEnv};
-use super::users::STATUS;
-use super::{durable, private_dir};
+use crate::environment::BaseEnvironment;
+use crate::page::PageAddress;
+use crate::ports::free_ports;
+use crate::prepare::Layout;
+use crate::prepare_error::PrepareError;
+use crate::python::{Progress, PythonEnv};
+use crate::users::STATUS;
+use crate::{durable, private_dir};
 
 /// The only address that Ray listens on.
 const ADDRESS: &str = "127.0.0.1";
@@ -38,9 +39,18 @@ const END_GRACE_MS: u64 = 3_000;
 const PORT_OPTIONS: [&str; 4] =
     ["dashboard-agent-listen-port", "dashboard-agent-grpc-port", "runtime-env-agent-port", "metrics-export-port"];
 
+/// Returns the environment for Ray: Ray with its job server and Ray Train, and numpy for the examples.
+pub(super) fn python_env() -> PythonEnv {
+    PythonEnv {
+        title: "Ray 2.52.1",
+        key: "ray-train-2.52.1",
+        packages: &["ray[default,train]==2.52.1", "numpy>=1.26,<3"],
+    }
+}
+
 /// Installs Ray and returns the Python program of its environment.
 pub async fn install(cache: &Path, progress: Progress) -> Result<PathBuf, String> {
-    PythonEnv::ray().ready(cache, progress).await.map_err(|e| e.to_string())
+    python_env().ready(cache, progress).await.map_err(|e| e.to_string())
 }
 
 /// The file in the attempt's folder with the data that a node needs to join the Ray cluster.
@@ -174,21 +184,21 @@ fn member_of(order: &LaunchOrder, assigned: &MemberAssignment) -> Member {
 }
 
 /// Creates the plan with head, workers and driver. `scratch` must have a short path and belong to
-/// this attempt. The error is shown to the user.
-pub(super) fn plan(layout: &Layout<'_>, python: &Path, scratch: &Path) -> Result<Plan, String> {
-    let spec = layout.order.launch.spec.ray.as_ref().ok_or("the specification has no ray")?;
+/// this attempt.
+pub(super) fn plan(layout: &Layout<'_>, python: &Path, scratch: &Path) -> Result<Plan, PrepareError> {
+    let spec = layout.order.launch.spec.ray.as_ref().ok_or(PrepareError::NoSection("ray"))?;
     let attempt = layout.order.launch.attempt.to_string();
-    let no_port = |e| format!("no free port on {ADDRESS}: {e}");
+    let no_port = |e| PrepareError::io(format!("no free port on {ADDRESS}"), e);
     let [gcs, dashboard] = free_ports().map_err(no_port)?;
-    let write = |name: &str, bytes: &[u8]| -> Result<PathBuf, String> {
+    let write = |name: &str, bytes: &[u8]| -> Result<PathBuf, PrepareError> {
         let path = layout.record.path(name);
-        durable::write(&path, bytes).map_err(|e| format!("cannot write {}: {e}", path.display()))?;
+        durable::write(&path, bytes).map_err(|e| PrepareError::io(format!("cannot write {}", path.display()), e))?;
         Ok(path)
     };
     let node_program = write("ray_node.py", include_bytes!("ray_node.py"))?;
     let driver_program = write("ray_driver.py", include_bytes!("ray_driver.py"))?;
     let temp = scratch.join("t");
-    private_dir(&temp).map_err(|e| format!("cannot make {}: {e}", temp.display()))?;
+    private_dir(&temp).map_err(|e| PrepareError::io(format!("cannot make {}", temp.display()), e))?;
 
     let cluster = Cluster {
         python: python.to_owned(),
@@ -202,7 +212,7 @@ pub(super) fn plan(layout: &Layout<'_>, python: &Path, scratch: &Path) -> Result
     };
     // Members that are added later join the same cluster.
     let kept = durable::write_json(&layout.record.path(CLUSTER), &cluster);
-    kept.map_err(|e| format!("cannot write the attempt's {CLUSTER}: {e}"))?;
+    kept.map_err(|e| PrepareError::io(format!("cannot write the attempt's {CLUSTER}"), e))?;
     let mut processes = Vec::new();
     for (n, member) in layout.members.iter().enumerate() {
         let env = layout.base.of_member(member, []);

@@ -14,15 +14,15 @@ use agent_runtime::members::{Member, visible_devices};
 use agent_runtime::task;
 use serde::{Deserialize, Serialize};
 
-use super::durable;
-use super::environment::of_devices;
-use super::frameworks::{java_program, java_version};
-use super::page::PageAddress;
-use super::ports::free_ports;
-use super::prepare::Layout;
-use super::private_dir;
-use super::python::{Progress, PythonEnv};
-use super::users::STATUS;
+use crate::environment::of_devices;
+use crate::page::PageAddress;
+use crate::ports::free_ports;
+use crate::prepare::Layout;
+use crate::prepare_error::PrepareError;
+use crate::python::{Progress, PythonEnv};
+use crate::spark_java::{java_program, java_version};
+use crate::users::STATUS;
+use crate::{durable, private_dir};
 
 /// Time between SIGTERM and SIGKILL after the end of the application, in ms.
 const END_GRACE_MS: u64 = 3_000;
@@ -55,31 +55,38 @@ pub(super) struct Installed {
     spark: PathBuf,
 }
 
-/// Checks Java, and installs PySpark if necessary. The error is shown to the user.
-pub(super) async fn install(cache: &Path, progress: Progress) -> Result<Installed, String> {
-    java_version(&java_program(std::env::var_os("JAVA_HOME"))).await?;
-    let python = PythonEnv::spark().ready(cache, progress).await.map_err(|e| e.to_string())?;
+/// Returns the environment for PySpark, which contains all of Spark.
+pub(super) fn python_env() -> PythonEnv {
+    PythonEnv { title: "Spark 4.0.1", key: "spark-4.0.1", packages: &["pyspark==4.0.1"] }
+}
+
+/// Checks Java, and installs PySpark if necessary.
+pub(super) async fn install(cache: &Path, progress: Progress) -> Result<Installed, PrepareError> {
+    java_version(&java_program(std::env::var_os("JAVA_HOME"))).await.map_err(PrepareError::dependency)?;
+    let python = python_env().ready(cache, progress).await.map_err(PrepareError::dependency)?;
     let lib = python.parent().and_then(Path::parent).map(|env| env.join("lib")).unwrap_or_default();
     let found = std::fs::read_dir(&lib).into_iter().flatten().flatten();
     let mut sparks = found.map(|python| python.path().join("site-packages/pyspark")).filter(|path| path.is_dir());
-    let spark = sparks.next().ok_or_else(|| format!("no pyspark below {}; remove that environment", lib.display()))?;
+    let spark = sparks.next().ok_or_else(|| {
+        PrepareError::dependency(format!("no pyspark below {}; remove that environment", lib.display()))
+    })?;
     Ok(Installed { python, spark })
 }
 
-/// Creates the plan with the driver, which starts the executors. The error is shown to the user.
-pub(super) fn plan(layout: &Layout<'_>, installed: &Installed) -> Result<Plan, String> {
-    let spec = layout.order.launch.spec.spark.as_ref().ok_or("the specification has no spark")?;
+/// Creates the plan with the driver, which starts the executors.
+pub(super) fn plan(layout: &Layout<'_>, installed: &Installed) -> Result<Plan, PrepareError> {
+    let spec = layout.order.launch.spec.spark.as_ref().ok_or(PrepareError::NoSection("spark"))?;
     let role = |name: &str| layout.members.iter().filter(|m| m.group.as_str() == name).collect::<Vec<_>>();
-    let driver = *role("driver").first().ok_or("the placement has no driver")?;
+    let driver = *role("driver").first().ok_or(PrepareError::NoGroup("driver"))?;
     let executors = role(spec.executors.name.as_str());
-    let executor = *executors.first().ok_or("the placement has no executors")?;
-    let io = |e: std::io::Error| format!("cannot prepare Spark's folders: {e}");
+    let executor = *executors.first().ok_or(PrepareError::NoGroup("executors"))?;
+    let io = |e| PrepareError::io("cannot prepare Spark's folders", e);
     let logs = layout.record.path("logs/executors");
     let home = spark_home(layout, &installed.spark, &logs).map_err(io)?;
     let program = layout.record.path("spark_driver.py");
     durable::write(&program, include_bytes!("spark_driver.py")).map_err(io)?;
     let ready = layout.record.path(STATUS).join("ready");
-    let [ui] = free_ports().map_err(|e| format!("no free port on 127.0.0.1: {e}"))?;
+    let [ui] = free_ports().map_err(|e| PrepareError::io("no free port on 127.0.0.1", e))?;
     durable::write_json(&layout.record.path(APPLICATION), &Application { ui }).map_err(io)?;
 
     let [(_, devices), (_, containers)] = of_devices(devices_of(&executors));

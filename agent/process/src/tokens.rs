@@ -2,19 +2,19 @@
 //! their owner; N is the token's position in the specification, from 1. The path in the
 //! specification only applies to containers, so here a variable contains the path.
 
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 
 use agent_runtime::guard::record::GuardRecord;
 use agent_runtime::tokens::TokenStore;
+use protocol::atomic_file::{self, Durability};
 use protocol::control::LaunchOrder;
 use protocol::token::TokenText;
 use protocol::workload::{TOKEN_FILE, token_variable};
 
-use super::private_dir;
-use super::users::share_with_group;
+use crate::private_dir;
+use crate::users::share_with_group;
 
 const FOLDER: &str = "tokens";
 
@@ -60,14 +60,13 @@ impl TokenStore for TokenFiles {
     /// removal. It is not synced, because its readers don't survive a crash of the machine either.
     async fn put(&self, index: usize, text: &TokenText) -> Result<(), String> {
         let folder = self.folder(index);
-        let (file, half) = (folder.join(TOKEN_FILE), folder.join(".token.new"));
-        let write = || {
-            let mut out = OpenOptions::new().create(true).write(true).truncate(true).mode(0o600).open(&half)?;
-            out.write_all(text.reveal().as_bytes())?;
-            share_with_group(&half, &folder)?;
-            fs::rename(&half, &file)
+        let file = folder.join(TOKEN_FILE);
+        let fill = |new: &mut fs::File| {
+            new.write_all(text.reveal().as_bytes())?;
+            share_with_group(new, &folder)
         };
-        write().map_err(|error: io::Error| format!("its file {} can't be written: {error}", file.display()))
+        atomic_file::replace_with(&file, 0o600, Durability::Unsynced, fill)
+            .map_err(|error: io::Error| format!("its file {} can't be written: {error}", file.display()))
     }
 }
 

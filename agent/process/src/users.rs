@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 use agent_runtime::guard::plan::Plan;
 use agent_runtime::guard::record::GuardRecord;
 
+use crate::prepare_error::PrepareError;
+
 /// The users that run attempts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum JobUsers {
@@ -53,19 +55,15 @@ pub(super) fn new_user() -> u32 {
 
 /// Gives a planned attempt to its user, which owns what the processes write, and can read the rest of
 /// the attempt's folder. The error is shown to the submitter.
-pub(super) fn hand_over(record: &GuardRecord, plan: &Plan, user: u32) -> Result<(), String> {
+pub(super) fn hand_over(record: &GuardRecord, plan: &Plan, user: u32) -> Result<(), PrepareError> {
     for process in &plan.processes {
         let program = process.argv.first().map(PathBuf::from).filter(|program| program.is_absolute());
         let program = program.and_then(|program| fs::canonicalize(program).ok());
         if let Some(closed) = program.iter().chain([&record.dir().to_owned()]).find_map(|path| closed_parent(path)) {
-            return Err(format!(
-                "attempts have users of their own, which can't enter {}: allow it (chmod o+x), choose other folders with --data-dir \
-                 and XDG_CACHE_HOME, or start the agent with --job-users agent",
-                closed.display()
-            ));
+            return Err(PrepareError::ClosedFolder(closed.to_owned()));
         }
     }
-    give(record, plan, user).map_err(|error| format!("its folder can't be given to its user: {error}"))
+    give(record, plan, user).map_err(|error| PrepareError::io("its folder can't be given to its user", error))
 }
 
 /// Returns the first folder above a path that not everybody may enter.
@@ -111,11 +109,11 @@ fn own_all(path: &Path, user: u32) -> io::Result<()> {
 }
 
 /// Lets the group of a folder read a file that the agent has created there.
-pub(super) fn share_with_group(file: &Path, folder: &Path) -> io::Result<()> {
+pub(super) fn share_with_group(file: &fs::File, folder: &Path) -> io::Result<()> {
     let group = fs::metadata(folder)?.gid();
     if group >= FIRST {
-        chown(file, None, Some(group))?;
-        fs::set_permissions(file, Permissions::from_mode(0o640))?;
+        std::os::unix::fs::fchown(file, None, Some(group))?;
+        file.set_permissions(Permissions::from_mode(0o640))?;
     }
     Ok(())
 }

@@ -10,7 +10,11 @@ const LONGEST_ASKED: Duration = Duration::from_secs(60);
 
 /// The delay before the next attempt.
 #[derive(Debug)]
-pub struct Backoff(Duration);
+pub struct Backoff {
+    first: Duration,
+    longest: Duration,
+    next: Duration,
+}
 
 impl Default for Backoff {
     fn default() -> Self {
@@ -21,13 +25,18 @@ impl Default for Backoff {
 impl Backoff {
     /// Returns the delay after a first failure.
     pub fn new() -> Self {
-        Self(FIRST)
+        Self::between((FIRST, LAST))
+    }
+
+    /// Returns a backoff with another first and longest delay.
+    pub fn between((first, longest): (Duration, Duration)) -> Self {
+        Self { first, longest, next: first }
     }
 
     /// Returns the delay after another failure. `asked` is the server's `Retry-After`.
     pub fn next(&mut self, asked: Option<Duration>) -> Duration {
-        let wait = self.0;
-        self.0 = (wait * 2).min(LAST);
+        let wait = self.next;
+        self.next = (wait * 2).min(self.longest);
         wait.max(asked.unwrap_or_default().min(LONGEST_ASKED))
     }
 
@@ -38,7 +47,7 @@ impl Backoff {
 
     /// Starts again with the shortest delay, after a success.
     pub fn reset(&mut self) {
-        self.0 = FIRST;
+        self.next = self.first;
     }
 }
 

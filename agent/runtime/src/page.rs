@@ -104,9 +104,5 @@ pub enum PageError {
 
 /// Returns the name of a framework's page, or an error if it has none.
 pub fn name_of(framework: Framework) -> Result<&'static str, PageError> {
-    match framework {
-        Framework::Ray => Ok("Ray's dashboard"),
-        Framework::Spark => Ok("Spark's UI"),
-        Framework::Batch => Err(PageError::NoPage(framework)),
-    }
+    framework.dashboard_name().ok_or(PageError::NoPage(framework))
 }

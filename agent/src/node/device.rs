@@ -41,6 +41,13 @@ pub struct OpenDevice<'n> {
     pub report: DeviceReport,
 }
 
+/// The driver is gone, so no GPU can be read.
+#[derive(Debug, thiserror::Error)]
+#[error("{cause}")]
+pub struct DriverLost {
+    pub cause: String,
+}
+
 impl<'n> OpenDevice<'n> {
     /// Opens the GPU at `index` and starts measuring. `known` has the facts from earlier driver
     /// sessions.
@@ -69,20 +76,20 @@ impl<'n> OpenDevice<'n> {
 
     /// Reads events, activity and memory, and with `slow` everything else. Fails if the driver is
     /// gone.
-    pub fn read_all(&mut self, watch: &CallWatch, slow: bool) -> Result<(), String> {
+    pub fn read_all(&mut self, watch: &CallWatch, slow: bool) -> Result<(), DriverLost> {
         self.read_and_judge(|device| device.read(watch, slow))
     }
 
     /// Reads only events, between two full readings. Returns true if there were any. Fails if the
     /// driver is gone.
-    pub fn read_xids(&mut self, watch: &CallWatch) -> Result<bool, String> {
+    pub fn read_xids(&mut self, watch: &CallWatch) -> Result<bool, DriverLost> {
         let before = self.report.xids.count;
         self.read_and_judge(|device| device.read_events(watch))?;
         Ok(self.report.xids.count != before)
     }
 
     /// Reads something and updates the GPU's health.
-    fn read_and_judge(&mut self, read: impl FnOnce(&mut Self) -> Result<(), Fault>) -> Result<(), String> {
+    fn read_and_judge(&mut self, read: impl FnOnce(&mut Self) -> Result<(), Fault>) -> Result<(), DriverLost> {
         if matches!(self.report.health, DeviceHealth::Lost { .. }) {
             return Ok(());
         }
@@ -90,7 +97,7 @@ impl<'n> OpenDevice<'n> {
         self.report.health = judge(&self.facts);
         match read {
             Ok(()) => Ok(()),
-            Err(Fault::Driver(cause)) => Err(cause),
+            Err(Fault::Driver(cause)) => Err(DriverLost { cause }),
             Err(Fault::ResetRequired(_)) => {
                 self.facts.reset_required = true;
                 self.report.health = judge(&self.facts);

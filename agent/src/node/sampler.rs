@@ -5,16 +5,16 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use agent_runtime::backoff::Backoff;
 use protocol::node::{DriverState, Holders, NodeFrame};
 use tokio::sync::mpsc;
 
-use crate::node::NodeConfig;
-use crate::node::changes::Changes;
-use crate::node::known::KnownDevices;
-use crate::node::nvml;
-use crate::node::publish::Publisher;
-use crate::node::session::{self, SessionEnd};
-use crate::node::watch::CallWatch;
+use super::changes::Changes;
+use super::known::KnownDevices;
+use super::publish::Publisher;
+use super::session::{self, SessionEnd};
+use super::watch::CallWatch;
+use super::{NodeConfig, nvml};
 
 /// Enough for NVML's own frames and GPM's request of 8 KiB.
 const STACK_BYTES: usize = 512 * 1024;
@@ -26,33 +26,6 @@ const STOP_WAIT: Duration = Duration::from_secs(1);
 #[derive(Debug, thiserror::Error)]
 #[error("cannot start a thread for NVML: {0}; is the process at its limit of threads?")]
 pub struct StartError(#[from] std::io::Error);
-
-/// Wait times that double up to a maximum.
-#[derive(Debug)]
-pub struct Backoff {
-    first: Duration,
-    longest: Duration,
-    next: Duration,
-}
-
-impl Backoff {
-    /// Creates a backoff with the first and the longest wait.
-    pub fn new((first, longest): (Duration, Duration)) -> Self {
-        Self { first, longest, next: first }
-    }
-
-    /// Returns the next wait and doubles the one after it.
-    pub fn next(&mut self) -> Duration {
-        let wait = self.next;
-        self.next = (wait * 2).min(self.longest);
-        wait
-    }
-
-    /// Returns to the first wait after a success.
-    pub fn reset(&mut self) {
-        self.next = self.first;
-    }
-}
 
 /// The state that both threads share.
 #[derive(Debug)]
@@ -159,8 +132,8 @@ impl Drop for NodeSampler {
 /// Runs the NVML thread.
 fn read(shared: &Shared) {
     let mut known = KnownDevices::default();
-    let mut missing = Backoff::new(shared.config.driver_retry);
-    let mut lost = Backoff::new(shared.config.lost_retry);
+    let mut missing = Backoff::between(shared.config.driver_retry);
+    let mut lost = Backoff::between(shared.config.lost_retry);
     loop {
         let opened = shared.watch.during("nvmlInit_v2", || nvml::open(shared.config.nvml_lib.as_deref()));
         let cause = match opened {
@@ -184,7 +157,7 @@ fn read(shared: &Shared) {
         tracing::warn!(%cause, "no NVML");
         known.driver_gone(&format!("driver missing: {cause}"));
         shared.publisher.publish(DriverState::Missing { cause }, known.reports());
-        if shared.stopped_before(Instant::now() + missing.next()) {
+        if shared.stopped_before(Instant::now() + missing.next(None)) {
             return;
         }
     }
@@ -216,10 +189,10 @@ mod tests {
     #[test]
     fn backoff_doubles_to_limit_and_resets() {
         let seconds = Duration::from_secs;
-        let mut backoff = Backoff::new((seconds(1), seconds(5)));
-        let waits: Vec<_> = (0..5).map(|_| backoff.next().as_secs()).collect();
+        let mut backoff = Backoff::between((seconds(1), seconds(5)));
+        let waits: Vec<_> = (0..5).map(|_| backoff.next(None).as_secs()).collect();
         assert_eq!(waits, [1, 2, 4, 5, 5]);
         backoff.reset();
-        assert_eq!(backoff.next(), seconds(1));
+        assert_eq!(backoff.next(None), seconds(1));
     }
 }

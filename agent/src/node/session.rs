@@ -3,13 +3,14 @@
 
 use std::time::Instant;
 
+use agent_runtime::backoff::Backoff;
 use nvml_wrapper::Nvml;
 use protocol::node::DriverState;
 
-use crate::node::device::OpenDevice;
-use crate::node::known::KnownDevices;
-use crate::node::nvml::{Fault, query};
-use crate::node::sampler::{Backoff, Shared};
+use super::device::{DriverLost, OpenDevice};
+use super::known::KnownDevices;
+use super::nvml::{Fault, query};
+use super::sampler::Shared;
 
 /// The reason for the end of a session.
 #[derive(Debug)]
@@ -31,7 +32,7 @@ pub fn run(nvml: &Nvml, shared: &Shared, known: &mut KnownDevices, lost: &mut Ba
     };
     let mut devices = match open_all(nvml, shared, known) {
         Ok(devices) => devices,
-        Err(cause) => return SessionEnd::Driver(cause),
+        Err(DriverLost { cause }) => return SessionEnd::Driver(cause),
     };
     let interval = shared.config.interval;
     // The first reading is one interval later, because activity is measured since the GPUs were
@@ -50,7 +51,7 @@ pub fn run(nvml: &Nvml, shared: &Shared, known: &mut KnownDevices, lost: &mut Ba
             match read_new_xids(&mut devices, shared, known) {
                 Ok(true) => shared.publisher.publish(ready(), known.reports()),
                 Ok(false) => {}
-                Err(cause) => return SessionEnd::Driver(cause),
+                Err(DriverLost { cause }) => return SessionEnd::Driver(cause),
             }
             continue;
         }
@@ -59,14 +60,14 @@ pub fn run(nvml: &Nvml, shared: &Shared, known: &mut KnownDevices, lost: &mut Ba
             slow_due = now + shared.config.slow_interval;
         }
         for device in &mut devices {
-            if let Err(cause) = device.read_all(watch, slow) {
+            if let Err(DriverLost { cause }) = device.read_all(watch, slow) {
                 return SessionEnd::Driver(cause);
             }
             known.keep(device.report.clone(), device.sick_xid());
         }
         shared.publisher.publish(ready(), known.reports());
         if known.any_lost() {
-            let at = *reopen_at.get_or_insert_with(|| now + lost.next());
+            let at = *reopen_at.get_or_insert_with(|| now + lost.next(None));
             if now >= at {
                 return SessionEnd::Reopen;
             }
@@ -79,7 +80,11 @@ pub fn run(nvml: &Nvml, shared: &Shared, known: &mut KnownDevices, lost: &mut Ba
 }
 
 /// Reads XIDs and returns true if there were any.
-fn read_new_xids(devices: &mut [OpenDevice<'_>], shared: &Shared, known: &mut KnownDevices) -> Result<bool, String> {
+fn read_new_xids(
+    devices: &mut [OpenDevice<'_>],
+    shared: &Shared,
+    known: &mut KnownDevices,
+) -> Result<bool, DriverLost> {
     let mut told = false;
     for device in devices {
         if device.read_xids(&shared.watch)? {
@@ -98,17 +103,17 @@ fn cause(fault: Fault) -> String {
 
 /// Opens all GPUs. Those that don't respond count as lost, and so do known ones that are not listed
 /// any more.
-fn open_all<'n>(nvml: &'n Nvml, shared: &Shared, known: &mut KnownDevices) -> Result<Vec<OpenDevice<'n>>, String> {
+fn open_all<'n>(nvml: &'n Nvml, shared: &Shared, known: &mut KnownDevices) -> Result<Vec<OpenDevice<'n>>, DriverLost> {
     let watch = &shared.watch;
     let count = query(watch, "nvmlDeviceGetCount_v2", || nvml.device_count())
-        .map_err(cause)?
-        .ok_or("nvmlDeviceGetCount_v2: no answer")?;
+        .map_err(|fault| DriverLost { cause: cause(fault) })?
+        .ok_or_else(|| DriverLost { cause: "nvmlDeviceGetCount_v2: no answer".into() })?;
     let mut devices = Vec::new();
     let mut silent = Vec::new();
     for index in 0..count {
         match OpenDevice::open(watch, nvml, index, known) {
             Ok(device) => devices.push(device),
-            Err(Fault::Driver(cause)) => return Err(cause),
+            Err(Fault::Driver(cause)) => return Err(DriverLost { cause }),
             Err(Fault::Lost(cause) | Fault::ResetRequired(cause)) => silent.push((index, cause)),
         }
     }

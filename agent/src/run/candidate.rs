@@ -106,7 +106,8 @@ async fn prepare_agent(mut config: Config) -> Result<PreparedAgent, StartError> 
         let cluster = &config.cluster.name;
         let certificate =
             CertificateRecord::new(client.clone(), &settings.own_namespace, cluster, &settings.federation);
-        let feed = kube::FeedSettings {
+        let mut feed = kube::FeedSettings {
+            node_health: None,
             tolerations: settings.tolerations.clone(),
             rules: settings.model_rules.clone(),
             levels: settings.levels.clone(),
@@ -118,7 +119,9 @@ async fn prepare_agent(mut config: Config) -> Result<PreparedAgent, StartError> 
             Some(logs) => logs.with_file_name(CODE_FOLDER),
             None => config.cache_dir.join(CODE_FOLDER).join(cluster.as_str()),
         };
-        let runtime = AnyRuntime::Kubernetes(KubernetesRuntime::new(client.clone(), settings, event_sender));
+        let (runtime, node_health) = KubernetesRuntime::with_shared_nodes(client.clone(), settings, event_sender);
+        feed.node_health = Some(node_health);
+        let runtime = AnyRuntime::Kubernetes(runtime);
         runtime.set_code_cache(code_cache(code, &connectors, &config)?);
         let (capacity_sender, capacity) = mpsc::channel(KUBERNETES_INBOX);
         let (start_updates, updates_started) = watch::channel(false);

@@ -176,7 +176,7 @@ impl Core {
     }
 
     fn carry_out(&mut self, output: Output) {
-        let order = match output {
+        match output {
             Output::Send { replica, message } => {
                 // A connection that lags too far behind is dropped. The next session starts with a
                 // hello and a snapshot.
@@ -185,33 +185,21 @@ impl Core {
                 {
                     self.links.remove(&replica);
                 }
-                return;
             }
-            Output::Start { number, order, assignment } => RuntimeOrder::Start { number, order, assignment },
-            Output::Resize { number, order, assignment, leaving, grace_ms } => {
-                RuntimeOrder::Resize { number, order, assignment, leaving, grace_ms }
-            }
-            Output::Relocate { attempt, assignment } => RuntimeOrder::Relocate(attempt, assignment),
-            Output::Stop { attempt, grace_ms } => RuntimeOrder::Stop { attempt, grace_ms },
-            Output::ExtendPermission { attempt, until } => RuntimeOrder::ExtendPermission { attempt, until },
-            Output::Forget { attempt } => RuntimeOrder::Forget(attempt),
-            Output::WantFullFrame { session: NodeSession::OWN } => RuntimeOrder::FullFrame,
-            Output::WantFullFrame { session } => {
+            Output::WantFullFrame { session } if session != NodeSession::OWN => {
                 if let Some(node) = self.nodes.get(&session) {
                     node.request_full_frame();
                 }
-                return;
             }
             Output::EndNode { session, why, reason } => {
                 tracing::error!(reason, "closing a node's connection");
                 if let Some(node) = self.nodes.get(&session) {
                     node.end(why, &reason);
                 }
-                return;
             }
-        };
-        // The receiver only ends with the process.
-        let _ = self.orders.send(order);
+            // The receiver only ends with the process.
+            other => _ = self.orders.send(RuntimeOrder::Output(Box::new(other))),
+        }
     }
 }
 

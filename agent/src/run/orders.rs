@@ -4,66 +4,26 @@
 use std::sync::Arc;
 
 use protocol::autoscaling::ScaleOrder;
-use protocol::control::{AttemptState, LaunchOrder};
+use protocol::control::AttemptState;
 use protocol::errors::FailureClass;
-use protocol::ids::{AttemptId, CommandNumber, MonotonicMs, NodeName};
+use protocol::ids::{AttemptId, NodeName};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::core::CoreEvent;
-use crate::cluster::{Assignment, Input, MemberAssignment};
+use crate::cluster::{Input, Output};
 use crate::node::NodeSampler;
 use crate::runtime::any::AnyRuntime;
 use crate::runtime::{Devices, Runtime, RuntimeError};
 
-/// An order of the cluster role.
+/// A task for the runtime.
 pub enum RuntimeOrder {
-    /// Starts an attempt.
-    Start {
-        /// The command.
-        number: CommandNumber,
-        /// The order.
-        order: Box<LaunchOrder>,
-        /// The nodes and devices of its members.
-        assignment: Assignment,
-    },
-    /// Changes the members of an attempt.
-    Resize {
-        /// The command.
-        number: CommandNumber,
-        /// The order, with the latest placement.
-        order: Box<LaunchOrder>,
-        /// The members that should run.
-        assignment: Assignment,
-        /// The members to remove.
-        leaving: Vec<MemberAssignment>,
-        /// Time that these get to end before they are killed, in ms.
-        grace_ms: u64,
-    },
-    /// Stops an attempt.
-    Stop {
-        /// The attempt.
-        attempt: AttemptId,
-        /// Time that it gets to end before it is killed, in ms.
-        grace_ms: u64,
-    },
-    /// Permits an attempt to run on.
-    ExtendPermission {
-        /// The attempt.
-        attempt: AttemptId,
-        /// The end of the permission.
-        until: MonotonicMs,
-    },
-    /// Gives later pods of an attempt the nodes to which its members have moved.
-    Relocate(AttemptId, Assignment),
+    /// An output of the cluster role that needs no connection.
+    Output(Box<Output>),
     /// Keeps pods that are not pinned off these nodes.
     Cordon(Vec<NodeName>),
     /// Asks the cluster's autoscaler for these nodes.
     Nodes(Vec<ScaleOrder>),
-    /// Deletes the record of an attempt.
-    Forget(AttemptId),
-    /// Requests a full frame from the node role in this process.
-    FullFrame,
 }
 
 /// Carries out orders one after the other, so that a stop never overtakes its start.
@@ -80,58 +40,67 @@ pub async fn carry_out(
             () = stop.cancelled() => None,
             order = orders.recv() => order,
         };
-        let (attempt, result) = match order {
-            None => return,
-            Some(RuntimeOrder::Start { number, order, assignment }) => {
-                (order.attempt, runtime.start(number, &order, &Devices::from(&assignment)).await)
+        match (order, &runtime) {
+            (None, _) => return,
+            (Some(RuntimeOrder::Output(output)), _) => {
+                carry_out_output(&runtime, *output, &inbox, sampler.as_deref()).await
             }
-            Some(RuntimeOrder::Resize { number, order, assignment, leaving, grace_ms }) => {
-                let resized = runtime.resize(number, &order, &assignment.members, &leaving, grace_ms).await;
-                if let Err(error) = resized {
-                    // The order is durable and repeated at the agent's next start.
-                    tracing::error!(attempt = %order.attempt, %error, "an attempt could not be resized yet");
-                }
-                continue;
-            }
-            Some(RuntimeOrder::Stop { attempt, grace_ms }) => (attempt, runtime.stop(attempt, grace_ms).await),
-            Some(RuntimeOrder::ExtendPermission { attempt, until }) => {
-                runtime.extend_permission(attempt, until);
-                continue;
-            }
-            Some(RuntimeOrder::Relocate(attempt, assignment)) => {
-                if let AnyRuntime::Kubernetes(runtime) = &runtime {
-                    runtime.relocate(attempt, assignment);
-                }
-                continue;
-            }
-            Some(RuntimeOrder::Cordon(nodes)) => {
-                if let AnyRuntime::Kubernetes(runtime) = &runtime {
-                    runtime.set_cordoned(nodes);
-                }
-                continue;
-            }
-            Some(RuntimeOrder::Nodes(orders)) => {
-                if let AnyRuntime::Kubernetes(runtime) = &runtime {
-                    runtime.set_node_orders(orders);
-                }
-                continue;
-            }
-            Some(RuntimeOrder::Forget(attempt)) => {
-                if let Err(error) = runtime.forget(attempt).await {
-                    tracing::warn!(%attempt, %error, "the record of an ended attempt could not be deleted");
-                }
-                continue;
-            }
-            Some(RuntimeOrder::FullFrame) => {
-                if let Some(sampler) = &sampler {
-                    sampler.request_full();
-                }
-                continue;
-            }
-        };
-        if let Err(error) = result {
-            report_failure(&inbox, attempt, error).await;
+            (Some(RuntimeOrder::Cordon(nodes)), AnyRuntime::Kubernetes(runtime)) => runtime.set_cordoned(nodes),
+            (Some(RuntimeOrder::Nodes(orders)), AnyRuntime::Kubernetes(runtime)) => runtime.set_node_orders(orders),
+            // Processes have neither a scheduler nor an autoscaler.
+            (Some(RuntimeOrder::Cordon(_) | RuntimeOrder::Nodes(_)), _) => {}
         }
+    }
+}
+
+async fn carry_out_output(
+    runtime: &AnyRuntime,
+    output: Output,
+    inbox: &mpsc::Sender<CoreEvent>,
+    sampler: Option<&NodeSampler>,
+) {
+    match output {
+        Output::Start { number, order, assignment } => {
+            tracing::debug!(attempt = %order.attempt, members = assignment.members.len(), "starting an attempt");
+            if let Err(error) = runtime.start(number, &order, &Devices::from(&assignment)).await {
+                report_failure(inbox, order.attempt, error).await;
+            }
+        }
+        Output::Resize { number, order, assignment, leaving, grace_ms } => {
+            let members = &assignment.members;
+            tracing::debug!(attempt = %order.attempt, members = members.len(), leaving = leaving.len(), "resizing an attempt");
+            if let Err(error) = runtime.resize(number, &order, members, &leaving, grace_ms).await {
+                // The order is durable and repeated at the agent's next start.
+                tracing::error!(attempt = %order.attempt, %error, "an attempt could not be resized yet");
+            }
+        }
+        Output::Stop { attempt, grace_ms } => {
+            tracing::debug!(%attempt, grace_ms, "stopping an attempt");
+            if let Err(error) = runtime.stop(attempt, grace_ms).await {
+                report_failure(inbox, attempt, error).await;
+            }
+        }
+        Output::ExtendPermission { attempt, until } => runtime.extend_permission(attempt, until),
+        Output::Relocate { attempt, assignment } => {
+            if let AnyRuntime::Kubernetes(runtime) = runtime {
+                tracing::debug!(%attempt, "members have left their planned nodes, so later pods follow them");
+                runtime.relocate(attempt, assignment);
+            }
+        }
+        Output::Forget { attempt } => {
+            tracing::debug!(%attempt, "forgetting an attempt whose end is committed");
+            if let Err(error) = runtime.forget(attempt).await {
+                tracing::warn!(%attempt, %error, "the record of an ended attempt could not be deleted");
+            }
+        }
+        // Only those for the node role in this process come here.
+        Output::WantFullFrame { .. } => {
+            if let Some(sampler) = sampler {
+                sampler.request_full();
+            }
+        }
+        // The core has the connections, and sends these itself.
+        Output::Send { .. } | Output::EndNode { .. } => {}
     }
 }
 

@@ -323,7 +323,10 @@ impl Agent {
             Ok(assignment) => {
                 (AttemptState::Accepted, Some(Box::new(Launched { order: *order, assignment, sized: None })))
             }
-            Err(message) => (AttemptState::Failed { class: FailureClass::Capacity, message, exit_code: None }, None),
+            Err(error) => (
+                AttemptState::Failed { class: FailureClass::Capacity, message: error.to_string(), exit_code: None },
+                None,
+            ),
         };
         if let Some(launched) = &launched {
             self.journal.put_launched(attempt, launched)?;

@@ -22,16 +22,17 @@ use protocol::ids::{AttemptId, MonotonicMs, NodeName};
 use protocol::node::{DriverState, Holders, NodeFrame};
 use protocol::sku::Sku;
 
-use super::DeclaredNode;
-use super::allocations::{Allocations, FreeCapacity, WHOLE_MILLI, assign};
-use super::attempt::{Assignment, MemberAssignment};
+use self::device_owners::{DeviceNames, DeviceOwners};
+use self::faults::Faults;
+use self::kubernetes::Kubernetes;
+use self::reading::reading;
+use self::row::{Device, Measured, Row};
+use crate::DeclaredNode;
+use crate::allocations::{Allocations, AssignError, FreeCapacity, WHOLE_MILLI, assign};
+use crate::attempt::{Assignment, MemberAssignment};
+
 pub(crate) use changed_values::{ChangedValues, DeviceValues, NodeValues};
-use device_owners::{DeviceNames, DeviceOwners};
-use faults::Faults;
 pub use kubernetes::KUBERNETES_SILENT_AFTER_MS;
-use kubernetes::Kubernetes;
-use reading::reading;
-use row::{Device, Measured, Row};
 
 /// Age of the last frame after which a measured node is stale, in ms.
 pub const STALE_AFTER_MS: u64 = 5_000;
@@ -222,7 +223,7 @@ impl Table {
 
     /// Allocates devices for a launch. If some are missing, explains with numbers what is missing
     /// and allocates nothing.
-    pub(crate) fn allocate(&mut self, order: &LaunchOrder) -> Result<Assignment, String> {
+    pub(crate) fn allocate(&mut self, order: &LaunchOrder) -> Result<Assignment, AssignError> {
         let assignment = self.assign(&order.placement)?;
         self.set_allocation(order, &assignment);
         Ok(assignment)
@@ -230,11 +231,11 @@ impl Table {
 
     /// Chooses devices for additional members of a running attempt, or explains what is missing.
     /// Allocates nothing yet.
-    pub(crate) fn assign_more(&self, more: &[GroupPlacement]) -> Result<Vec<MemberAssignment>, String> {
+    pub(crate) fn assign_more(&self, more: &[GroupPlacement]) -> Result<Vec<MemberAssignment>, AssignError> {
         self.assign(more).map(|assignment| assignment.members)
     }
 
-    fn assign(&self, placement: &[GroupPlacement]) -> Result<Assignment, String> {
+    fn assign(&self, placement: &[GroupPlacement]) -> Result<Assignment, AssignError> {
         assign(placement, |node| {
             let row = &self.rows[*self.by_name.get(node)?];
             let devices = || (0u16..).zip(&self.devices[row.first..row.first + row.count]);

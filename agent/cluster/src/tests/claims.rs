@@ -49,7 +49,7 @@ fn states(table: &Table) -> Vec<DeviceState> {
 fn takes(table: &mut Table, workload: u128, members: u32, gpu_milli: u64) -> Result<(), String> {
     let Order::Launch(mut order) = launch(workload, members, 1) else { unreachable!() };
     order.placement[0].each.gpu_milli = gpu_milli;
-    table.allocate(&order).map(drop)
+    table.allocate(&order).map(drop).map_err(|error| error.to_string())
 }
 
 #[test]

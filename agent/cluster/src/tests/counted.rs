@@ -34,7 +34,7 @@ fn takes(table: &mut Table, workload: u128, members: u32, gpu_milli: u64) -> Res
     let Order::Launch(mut order) = launch(workload, members, 1) else { unreachable!() };
     order.placement[0].each.gpu_milli = gpu_milli;
     order.placement[0].sku = table.columns().skus.first().cloned();
-    table.allocate(&order).map(drop)
+    table.allocate(&order).map(drop).map_err(|error| error.to_string())
 }
 
 #[test]

@@ -52,7 +52,7 @@ fn share_takes_fullest_device_that_fits() {
     assert_eq!(given(&mut table, 5, &[500, 2000, 900]), [vec![5], vec![2, 3], vec![4]]);
     assert_eq!(left(&table), [0, 0, 0, 0, 100, 500, 0, 0]);
     let full = table.allocate(&shares(6, &[3000])).unwrap_err();
-    assert_eq!(full, "node a: a member of group g0 needs 3 GPUs, but 2 are free");
+    assert_eq!(full.to_string(), "node a: a member of group g0 needs 3 GPUs, but 2 are free");
     table.release(attempt(2));
     assert_eq!(left(&table)[1], 700, "300 of it are still somebody's");
     table.release(attempt(3));
@@ -66,7 +66,7 @@ fn shares_never_oversubscribe_device() {
         given(&mut table, workload, &[501]);
     }
     let full = table.allocate(&shares(9, &[500])).unwrap_err();
-    assert_eq!(full, "node a: a member of group g0 needs 0.5 GPUs, but 0 are free");
+    assert_eq!(full.to_string(), "node a: a member of group g0 needs 0.5 GPUs, but 0 are free");
     assert_eq!(given(&mut table, 10, &[499]), [[0]]);
 }
 

@@ -96,8 +96,8 @@ fn missing_driver_makes_devices_unusable() {
     assert_eq!(columns.activity[..2], [ACTIVITY_UNKNOWN; 2]);
     let Order::Launch(order) = launch(1, 1, 1) else { unreachable!() };
     assert_eq!(
-        table.allocate(&order),
-        Err("node a: a member of group workers needs 1 GPUs, but 0 are free".to_owned())
+        table.allocate(&order).unwrap_err().to_string(),
+        "node a: a member of group workers needs 1 GPUs, but 0 are free"
     );
 }
 
@@ -107,11 +107,11 @@ fn table_tolerates_invalid_frames_and_orders() {
     table.node_frame(&frame("a", 1, true, vec![device(u32::MAX, Some(1)), device(5_000, Some(1))]), MonotonicMs(0));
     assert_eq!(table.columns().devices[0], 0);
     let Order::Launch(mut order) = launch(1, u32::MAX, 0) else { unreachable!() };
-    assert!(table.allocate(&order).unwrap_err().contains("members"));
+    assert!(table.allocate(&order).unwrap_err().to_string().contains("members"));
     order.placement[0].nodes[0] = NodeShare { node: node("nowhere"), members: 1 };
-    assert_eq!(table.allocate(&order), Err("node nowhere is not in this cluster's table".into()));
+    assert_eq!(table.allocate(&order).unwrap_err().to_string(), "node nowhere is not in this cluster's table");
     let Order::Launch(mut order) = launch(1, 1, 1) else { unreachable!() };
     order.placement[0].nodes[0].node = node("b");
     order.placement[0].sku = Some(Sku::parse("L4").unwrap());
-    assert_eq!(table.allocate(&order), Err("node b has H100, but group workers is placed on L4".into()));
+    assert_eq!(table.allocate(&order).unwrap_err().to_string(), "node b has H100, but group workers is placed on L4");
 }

@@ -11,7 +11,7 @@ pub(super) use protocol::kubernetes::Takes;
 /// An invalid amount, with its field in the object.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{field}: {cause}")]
-pub(super) struct BadAmount {
+pub(crate) struct BadAmount {
     field: String,
     cause: BadQuantity,
 }

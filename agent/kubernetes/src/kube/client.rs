@@ -145,7 +145,8 @@ fn client(config: &Config, read_timeout: Duration, gate: Option<Arc<Gate>>) -> R
     // The kernel drops what is not acknowledged, even after this process has ended: no request
     // arrives much later.
     tcp.set_tcp_user_timeout(Some(ACKNOWLEDGE_TIMEOUT));
-    let https = hyper_rustls::HttpsConnectorBuilder::new().with_tls_config(tls_config(config)?).https_or_http();
+    let tls = tls_config(config).map_err(|error| error.to_string())?;
+    let https = hyper_rustls::HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
     let https = match &config.tls_server_name {
         Some(name) => {
             let name = name.clone().try_into().map_err(|e| format!("its tls-server-name: {e}"))?;

@@ -19,6 +19,8 @@ use tokio_util::sync::CancellationToken;
 use super::dra::{ClaimUpdate, SliceUpdate, TaintRule, follow_devices};
 use super::facts::{Facts, FactsStore, NodeRow, Ownership, PodRow, Update, Watches};
 use super::follow::{WatchUpdate, follow_with};
+use super::node_error::NodeError;
+use super::node_health::{NodeHealthSender, WatchedNode};
 use super::objects::{NodeObject, PodObject};
 use super::store::Store;
 use super::summary::{NODES, PODS, PodSummary, placed_node, pod};
@@ -33,7 +35,7 @@ const QUEUED_UPDATES: usize = 1024;
 const WAIT_FOR_FACTS: Duration = Duration::from_secs(15);
 
 /// The updates of nodes and pods, with a summary for capacity and one for scheduling facts.
-type NodeUpdate = WatchUpdate<(Option<Result<ClusterNode, String>>, Option<NodeRow>)>;
+type NodeUpdate = WatchUpdate<(Option<Result<ClusterNode, NodeError>>, Option<NodeRow>)>;
 type PodUpdate = WatchUpdate<(Option<PodSummary>, Option<PodRow>)>;
 
 /// The settings that decide how objects are read.
@@ -49,6 +51,8 @@ pub struct FeedSettings {
     pub autoscaling: Option<Arc<Autoscaling>>,
     /// Whose pods are not foreign.
     pub ownership: Ownership,
+    /// The runtime that shares the watch of nodes.
+    pub node_health: Option<NodeHealthSender>,
 }
 
 /// Follows the cluster's nodes and pods, and its ResourceSlices and ResourceClaims where it has
@@ -86,7 +90,7 @@ pub async fn run_with_facts(
     enabled: watch::Receiver<bool>,
     stop: CancellationToken,
 ) {
-    let FeedSettings { tolerations, rules, levels, autoscaling, ownership } = settings;
+    let FeedSettings { tolerations, rules, levels, autoscaling, ownership, node_health } = settings;
     let (node_updates, nodes) = mpsc::channel(QUEUED_UPDATES);
     let (pod_updates, pods) = mpsc::channel(QUEUED_UPDATES);
     let (slice_updates, slices) = mpsc::channel(QUEUED_UPDATES);
@@ -120,10 +124,21 @@ pub async fn run_with_facts(
         {
             object.metadata.labels.get_or_insert_default().insert(SPOT.0.into(), SPOT.1.into());
         }
-        Some((
-            Some(placed_node(&object, &rules, &levels)),
-            Some(NodeRow::read(object, &tolerations, &mut node_interner)),
-        ))
+        let health = node_health.is_some().then(|| WatchedNode::read(&object));
+        let summary = placed_node(&object, &rules, &levels);
+        let row = NodeRow::read(object, &tolerations, &mut node_interner);
+        Some((health, Some((Some(summary), Some(row)))))
+    };
+    let (watched_nodes, mut unshared_nodes) = mpsc::channel(1);
+    let share_nodes = async {
+        // A receiver is only dropped when the agent stops.
+        while let Some(update) = unshared_nodes.recv().await {
+            let (health, capacity) = WatchUpdate::split(update);
+            if let Some(NodeHealthSender(runtime)) = &node_health {
+                let _ = runtime.send(health).await;
+            }
+            let _ = node_updates.send(capacity).await;
+        }
     };
     let mut pod_interner = Interner::default();
     let read_pod = |object: PodObject| {
@@ -133,7 +148,8 @@ pub async fn run_with_facts(
     };
     tokio::select! {
         biased;
-        () = follow_with(client.clone(), NODES, node_updates, read_node) => {}
+        () = follow_with(client.clone(), NODES, watched_nodes, read_node) => {}
+        () = share_nodes => {}
         () = follow_with(client.clone(), PODS, pod_updates, read_pod) => {}
         () = Box::pin(follow_devices(client, slice_updates, claim_updates, rule_updates, &watches, &ownership)) => {}
         () = watches.follow_common() => {}

@@ -1,25 +1,15 @@
-//! Whether the pods that a node already has can go on there, and whether others should get its GPUs. Pure.
+//! Whether the pods that a node already has can go on there, and whether others should get its GPUs.
 
-use std::borrow::Cow;
+use protocol::kubernetes::{ARCH, ARM, GPU};
 
-use protocol::kubernetes::{ARM, GPU};
-use serde::Deserialize;
-
-use super::follow::{Encoding, Followed, Selection};
+use super::follow::{WatchUpdate, follow_with};
 use super::notice;
-use super::objects::{Condition, NodeSpec};
-use super::summary::gpu_condition;
+use super::objects::{Condition, NodeObject, Taint};
+use super::summary::{NODES, gpu_condition};
 
-/// All nodes.
-pub(crate) const NODE_HEALTH: Selection<NodeHealthObject> = Selection {
-    name: "nodes",
-    path: Cow::Borrowed("/api/v1/nodes"),
-    fields: None,
-    labels: None,
-    optional: false,
-    encoding: Encoding::Json,
-};
-
+/// The labels with the type of a node's capacity reservation: that of Karpenter, and that of EKS Auto Mode.
+const RESERVATION_TYPE: [&str; 2] =
+    ["karpenter.k8s.aws/capacity-reservation-type", "eks.amazonaws.com/capacity-reservation-type"];
 /// The beginning of the taint with which Karpenter marks a node that it removes, for whatever reason.
 const KARPENTER_TAINT: &str = "karpenter.sh/disrupt";
 
@@ -64,93 +54,62 @@ impl NodeGpus {
     }
 }
 
-/// The fields of a node that tell its health.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(crate) struct NodeHealthObject {
-    metadata: Metadata,
-    spec: NodeSpec,
-    status: Status,
-}
+/// Passes what the watch of all nodes sees on to a runtime.
+#[derive(Debug)]
+pub struct NodeHealthSender(pub(crate) tokio::sync::mpsc::Sender<WatchUpdate<WatchedNode>>);
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct Metadata {
-    name: Option<String>,
-    resource_version: Option<String>,
-    labels: Option<Labels>,
-    deletion_timestamp: Option<String>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-struct Labels {
-    #[serde(rename = "kubernetes.io/arch")]
-    architecture: Option<String>,
-    #[serde(rename = "karpenter.k8s.aws/capacity-reservation-type")]
-    reservation_type: Option<String>,
-    #[serde(rename = "eks.amazonaws.com/capacity-reservation-type")]
-    reservation_type_of_auto_mode: Option<String>,
-    #[serde(rename = "node.kubernetes.io/instance-type")]
-    instance_type: Option<String>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-struct Status {
-    conditions: Option<Vec<Condition>>,
-    capacity: Option<Capacity>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Capacity {
-    #[serde(rename = "nvidia.com/gpu")]
-    gpus: Option<String>,
-}
-
-impl Followed for NodeHealthObject {
-    type Key = String;
-    type Summary = WatchedNode;
-
-    fn resource_version(&self) -> Option<&str> {
-        self.metadata.resource_version.as_deref()
+impl NodeHealthSender {
+    /// Watches the nodes for a runtime that has no feed beside it.
+    pub(crate) async fn follow_nodes(self, client: kube::Client) {
+        follow_with(client, NODES, self.0, |node| Some(WatchedNode::read(&node))).await;
     }
+}
 
-    fn key(&self) -> Option<String> {
-        self.metadata.name.clone()
-    }
-
-    fn summary(mut self) -> Option<Self::Summary> {
+impl WatchedNode {
+    pub(super) fn read(node: &NodeObject) -> Self {
+        let capacity = node.status.iter().flat_map(|status| &status.capacity);
+        let mut devices = capacity.flat_map(|amounts| &amounts.gpus);
+        let whole_gpus = devices.find(|(resource, _)| &**resource == GPU);
         let gpus = NodeGpus {
-            instance_type: self.metadata.labels.as_mut().and_then(|labels| labels.instance_type.take()),
-            units: self.status.capacity.take().and_then(|capacity| capacity.gpus),
-            is_sick: self.status.conditions.iter().flatten().any(|c| gpu_condition(c).is_some()),
+            instance_type: node.label("node.kubernetes.io/instance-type").map(str::to_owned),
+            units: whole_gpus.map(|(_, units)| units.to_string()),
+            is_sick: conditions(node).iter().any(|condition| gpu_condition(condition).is_some()),
         };
-        let is_cordoned = self.spec.unschedulable == Some(true);
-        let is_arm = self.metadata.labels.as_ref().is_some_and(|labels| labels.architecture.as_deref() == Some(ARM));
-        let has_gpu_taint = self.spec.taints.iter().flatten().any(|taint| taint.key == GPU);
-        Some(WatchedNode { health: self.health(), gpus, is_cordoned, is_arm, has_gpu_taint })
+        Self {
+            health: health(node),
+            gpus,
+            is_cordoned: node.spec.as_ref().is_some_and(|spec| spec.unschedulable == Some(true)),
+            is_arm: node.label(ARCH) == Some(ARM),
+            has_gpu_taint: taints(node).iter().any(|taint| taint.key == GPU),
+        }
     }
 }
 
-impl NodeHealthObject {
-    fn health(self) -> NodeHealth {
-        let taints = self.spec.taints.unwrap_or_default();
-        let conditions = self.status.conditions.unwrap_or_default();
-        if let Some(notice) = notice::of_node(&taints, &conditions) {
-            return NodeHealth::Notice(notice);
-        }
-        if let Some(ready) = conditions.iter().find(|c| c.kind == "Ready" && c.status != "True") {
-            let details = ready.message.as_deref().or(ready.reason.as_deref()).unwrap_or("no reason given");
-            return NodeHealth::Lost(format!("Ready is {} ({details})", ready.status));
-        }
-        if !taints.iter().any(|taint| taint.key.starts_with(KARPENTER_TAINT)) {
-            return NodeHealth::Healthy;
-        }
-        let reservation =
-            self.metadata.labels.and_then(|labels| labels.reservation_type.or(labels.reservation_type_of_auto_mode));
-        // At the end of a block, Karpenter deletes its nodes without an event, ten minutes before EC2 terminates them.
-        if reservation.as_deref() == Some("capacity-block") && self.metadata.deletion_timestamp.is_some() {
-            return NodeHealth::Notice("Karpenter removes this node of a Capacity Block".to_owned());
-        }
-        NodeHealth::Draining
+fn taints(node: &NodeObject) -> &[Taint] {
+    node.spec.as_ref().and_then(|spec| spec.taints.as_deref()).unwrap_or_default()
+}
+
+fn conditions(node: &NodeObject) -> &[Condition] {
+    node.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default()
+}
+
+fn health(node: &NodeObject) -> NodeHealth {
+    let taints = taints(node);
+    let conditions = conditions(node);
+    if let Some(notice) = notice::of_node(taints, conditions) {
+        return NodeHealth::Notice(notice);
     }
+    if let Some(ready) = conditions.iter().find(|c| c.kind == "Ready" && c.status != "True") {
+        let details = ready.message.as_deref().or(ready.reason.as_deref()).unwrap_or("no reason given");
+        return NodeHealth::Lost(format!("Ready is {} ({details})", ready.status));
+    }
+    if !taints.iter().any(|taint| taint.key.starts_with(KARPENTER_TAINT)) {
+        return NodeHealth::Healthy;
+    }
+    let reservation = RESERVATION_TYPE.into_iter().find_map(|key| node.label(key));
+    // At the end of a block, Karpenter deletes its nodes without an event, ten minutes before EC2 terminates them.
+    if reservation == Some("capacity-block") && node.metadata.deletion_timestamp.is_some() {
+        return NodeHealth::Notice("Karpenter removes this node of a Capacity Block".to_owned());
+    }
+    NodeHealth::Draining
 }

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use super::facts::{Affinity, PodClaim, PodVolume, Port};
 use super::offer::is_gpu;
-use crate::runtime::labels::attempt_of;
+use crate::kube::labels::attempt_of;
 
 /// A page of a list.
 #[derive(Debug, Deserialize)]

@@ -20,11 +20,14 @@ use std::cmp::Reverse;
 
 use agent_cluster::{MAX_DEVICES, Offer};
 use protocol::capacity::Sharing;
-use protocol::kubernetes::{GKE_ACCELERATOR, GKE_CLIENTS, GKE_PARTITION, GKE_SHARING, PRODUCT};
-use protocol::kubernetes::{LabelOperator, LabelRequirement, SLICE, is_other_accelerator};
+use protocol::kubernetes::{
+    GKE_ACCELERATOR, GKE_CLIENTS, GKE_PARTITION, GKE_SHARING, LabelOperator, LabelRequirement, PRODUCT, SLICE,
+    is_other_accelerator,
+};
 use protocol::sku::{ModelRule, Sku, mig_profile};
 
 use super::GPU;
+use super::node_error::NodeError;
 use super::objects::NodeLabels;
 
 /// The device plugin's suffix for a renamed resource of shared devices.
@@ -67,7 +70,7 @@ impl<'a> GpuFacts<'a> {
     }
 
     /// Returns the offer of a node with these units per resource. Fails if a number is out of range.
-    pub(super) fn offer(&self, units: &[(Box<str>, u64)]) -> Result<NodeOffer, String> {
+    pub(super) fn offer(&self, units: &[(Box<str>, u64)]) -> Result<NodeOffer, NodeError> {
         let mut uncounted = vec![];
         let mut kinds: Vec<Offer> = vec![];
         for (resource, units) in units {
@@ -115,7 +118,7 @@ impl<'a> GpuFacts<'a> {
     }
 
     /// Returns one kind of devices, or `None` if the number of parts per device is unknown.
-    fn kind(&self, resource: &str, units: u64) -> Result<Option<Offer>, String> {
+    fn kind(&self, resource: &str, units: u64) -> Result<Option<Offer>, NodeError> {
         let own = own_name(resource);
         let slices = own.starts_with(SLICE) || (own == GPU && self.model().is_some_and(|sku| sku.is_slice()));
         let parts = match self.parts_label(resource) {
@@ -129,7 +132,7 @@ impl<'a> GpuFacts<'a> {
         let sharing = if parts > 1 { Sharing::Parts(parts) } else { Sharing::Whole };
         let devices = units.div_ceil(u64::from(parts));
         if devices > u64::from(MAX_DEVICES) {
-            return Err(format!("status.allocatable.{resource}: {devices} GPUs; a node has at most {MAX_DEVICES}"));
+            return Err(NodeError::TooManyGpus { resource: resource.to_owned(), devices });
         }
         let units = u32::try_from(units).unwrap_or(u32::MAX);
         Ok(Some(Offer { resource: resource.into(), units, sharing, slices, claims: None }))
@@ -142,15 +145,13 @@ impl<'a> GpuFacts<'a> {
         of_gke.into_iter().chain([replicas_label(resource)]).find(|key| self.labels.contains_key(key))
     }
 
-    fn parts_in(&self, key: &str) -> Result<u16, String> {
+    fn parts_in(&self, key: &str) -> Result<u16, NodeError> {
         let text = self.labels.get(key).map_or("", String::as_str);
         // GPUs that are divided into slices have 0 replicas.
-        text.parse::<u16>().ok().filter(|parts| *parts <= Sharing::MAX_PARTS).map(|parts| parts.max(1)).ok_or_else(
-            || {
-                let text: String = text.chars().take(40).collect();
-                format!("label {key}: {text:?} is not a number of parts from 1 to {}", Sharing::MAX_PARTS)
-            },
-        )
+        match text.parse::<u16>() {
+            Ok(parts) if parts <= Sharing::MAX_PARTS => Ok(parts.max(1)),
+            _ => Err(NodeError::Parts { key: key.to_owned(), text: text.chars().take(40).collect() }),
+        }
     }
 
     /// Returns the units per GPU of a node without a label for that. EKS and AKS set none for time-slicing or MIG,

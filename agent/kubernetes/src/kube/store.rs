@@ -10,6 +10,7 @@ use protocol::kubernetes::Toleration;
 use super::amounts::Takes;
 use super::dra::{ClaimObject, DeviceStore, SliceObject, TaintRuleObject};
 use super::follow::{UpdateOf, WatchUpdate};
+use super::node_error::NodeError;
 use super::summary::PodSummary;
 
 /// The key of an object, as in [`super::follow`].
@@ -111,7 +112,7 @@ impl ListedKinds {
 /// The known objects, and which nodes have changed since the last call of [`Store::take_changes`].
 #[derive(Debug, Default)]
 pub(super) struct Store {
-    nodes: BTreeMap<Key, Result<ClusterNode, String>>,
+    nodes: BTreeMap<Key, Result<ClusterNode, NodeError>>,
     pods: HashMap<Key, PodSummary>,
     usage: BTreeMap<NodeName, NodeUsage>,
     devices: DeviceStore,
@@ -138,7 +139,7 @@ impl Store {
     }
 
     /// Applies an update of nodes.
-    pub fn nodes(&mut self, update: WatchUpdate<Result<ClusterNode, String>>) {
+    pub fn nodes(&mut self, update: WatchUpdate<Result<ClusterNode, NodeError>>) {
         match update {
             WatchUpdate::Listed(all) => {
                 self.listed.nodes = true;
@@ -213,7 +214,7 @@ impl Store {
                 }
                 unusable => {
                     if let Some(Err(reason)) = unusable {
-                        self.exclude(name.as_str(), reason);
+                        self.exclude(name.as_str(), reason.to_string());
                     }
                     if self.reported.remove(&name) {
                         gone.push(name);
@@ -226,17 +227,17 @@ impl Store {
 
     /// Returns a node with the usage of its pods and claims, or the reason why that can't be known.
     /// `None` if there is no such node.
-    fn node_with_pods(&self, name: &NodeName) -> Option<Result<(ClusterNode, NodePods), String>> {
+    fn node_with_pods(&self, name: &NodeName) -> Option<Result<(ClusterNode, NodePods), NodeError>> {
         let node = self.nodes.get(name.as_str())?.as_ref().ok()?;
         let usage = self.usage.get(name);
         if let Some(reason) = usage.and_then(|usage| usage.unreadable.values().next()) {
-            return Some(Err(reason.to_string()));
+            return Some(Err(NodeError::Pod(reason.to_string())));
         }
         let pods = |node: &ClusterNode| usage.map(|usage| usage.in_units_of(&node.offer.resource)).unwrap_or_default();
         Some(self.devices.add_to(node, pods, |uid| self.pods.get(uid)?.attempt))
     }
 
-    fn put_node(&mut self, key: Key, mut node: Result<ClusterNode, String>) {
+    fn put_node(&mut self, key: Key, mut node: Result<ClusterNode, NodeError>) {
         if let Ok(node) = &mut node {
             for taints in [&mut node.traits.taints, &mut node.traits.gpu_taints] {
                 taints.retain(|taint| !self.tolerations.iter().any(|toleration| toleration.tolerates(taint)));
@@ -247,7 +248,7 @@ impl Store {
         }
         self.changed.extend(NodeName::new(&key));
         if let Err(reason) = &node {
-            self.exclude(&key, reason.clone());
+            self.exclude(&key, reason.to_string());
         }
         self.nodes.insert(key, node);
     }

@@ -12,12 +12,12 @@ use protocol::sku::{ModelRule, Sku};
 use protocol::topology::{LevelRule, detect};
 use serde_json::Value;
 
-use super::GPU;
 use super::amounts::{Takes, of_pod, takes};
 use super::follow::{Encoding, Followed, Selection};
-use super::notice;
+use super::node_error::NodeError;
 use super::objects::{Condition, NodeLabels, NodeObject, PodObject};
 use super::offer::{GpuFacts, NodeOffer};
+use super::{GPU, notice};
 
 pub(super) const NODES: Selection<NodeObject> = Selection {
     name: "nodes",
@@ -40,7 +40,7 @@ pub(super) const PODS: Selection<PodObject> = Selection {
 
 impl Followed for NodeObject {
     type Key = Box<str>;
-    type Summary = Result<ClusterNode, String>;
+    type Summary = Result<ClusterNode, NodeError>;
 
     fn resource_version(&self) -> Option<&str> {
         self.metadata.resource_version.as_deref()
@@ -128,17 +128,19 @@ impl NodeObject {
 }
 
 /// Fails with the reason why the node can't be in the capacity table. `rules` are those of the fleet file.
-pub(super) fn node(object: &NodeObject, rules: &[ModelRule]) -> Result<ClusterNode, String> {
+pub(super) fn node(object: &NodeObject, rules: &[ModelRule]) -> Result<ClusterNode, NodeError> {
     let text = object.metadata.name.as_deref().unwrap_or_default();
-    let name = NodeName::new(text).map_err(|e| e.to_string())?;
+    let name = NodeName::new(text)?;
     let status = object.status.as_ref();
     let has = match status.and_then(|s| s.allocatable.as_ref()) {
-        Some(amounts) => takes(amounts, Round::Down, "status.allocatable").map_err(|e| format!("node {name}: {e}"))?,
+        Some(amounts) => {
+            takes(amounts, Round::Down, "status.allocatable").map_err(|cause| NodeError::from(cause).on(&name))?
+        }
         // The kubelet of a new node has not reported yet.
         None => Takes::default(),
     };
     let offered = object.gpu_facts(rules).offer(&has.gpus);
-    let NodeOffer { sku, offer, passed_over } = offered.map_err(|reason| format!("node {name}: {reason}"))?;
+    let NodeOffer { sku, offer, passed_over } = offered.map_err(|cause| cause.on(&name))?;
     let (cpu_milli, memory_mib, closed) = (has.cpu_milli, has.memory_mib, closed(object));
     let (zone, no_zone) = match object.label(ZONE).map(Zone::new).transpose() {
         Ok(zone) => (zone, None),
@@ -184,7 +186,7 @@ pub(super) fn placed_node(
     object: &NodeObject,
     rules: &[ModelRule],
     levels: &[LevelRule],
-) -> Result<ClusterNode, String> {
+) -> Result<ClusterNode, NodeError> {
     Ok(ClusterNode { domains: detect(object.labels(), levels), ..node(object, rules)? })
 }
 

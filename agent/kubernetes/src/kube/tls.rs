@@ -20,12 +20,31 @@ use serde_json::json;
 
 use super::verifier::{Trust, verifier_by};
 
-/// Returns the TLS settings for a cluster. An error says what is wrong with its kubeconfig.
-pub(super) fn tls_config(config: &Config) -> Result<ClientConfig, String> {
+type Cause = Box<dyn std::error::Error + Send + Sync>;
+
+/// What is wrong with the TLS settings of a kubeconfig.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TlsSettingsError {
+    #[error(transparent)]
+    Provider(#[from] rustls::Error),
+    #[error("it has no certificate-authority")]
+    NoAuthority,
+    #[error("its user has a client-certificate and no client-key")]
+    NoKey,
+    #[error("its user has a client-key and no client-certificate")]
+    NoCertificate,
+    #[error("its {field}: {cause}")]
+    Invalid { field: String, cause: Cause },
+}
+
+fn invalid(field: impl Into<String>, cause: impl Into<Cause>) -> TlsSettingsError {
+    TlsSettingsError::Invalid { field: field.into(), cause: cause.into() }
+}
+
+/// Returns the TLS settings for a cluster.
+pub(super) fn tls_config(config: &Config) -> Result<ClientConfig, TlsSettingsError> {
     let provider = Arc::new(ring::default_provider());
-    let tls = ClientConfig::builder_with_provider(provider.clone())
-        .with_safe_default_protocol_versions()
-        .map_err(|e| e.to_string())?;
+    let tls = ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions()?;
     let tls = if config.cluster_url.scheme_str() == Some("http") {
         // Such as the address of `kubectl proxy`.
         tls.with_root_certificates(RootCertStore::empty())
@@ -37,16 +56,16 @@ pub(super) fn tls_config(config: &Config) -> Result<ClientConfig, String> {
         tls.dangerous().with_custom_certificate_verifier(verifier_by(AnyCertificate, &provider))
     } else if let Some(file) = &config.root_cert_file {
         let authority = RotatingAuthority::read(file.clone(), provider.clone());
-        let authority = authority.map_err(|e| format!("its certificate-authority {}: {e}", file.display()))?;
+        let authority = authority.map_err(|e| invalid(format!("certificate-authority {}", file.display()), e))?;
         tls.dangerous().with_custom_certificate_verifier(verifier_by(authority, &provider))
     } else {
-        let certificates = config.root_cert.as_ref().ok_or("it has no certificate-authority")?;
+        let certificates = config.root_cert.as_ref().ok_or(TlsSettingsError::NoAuthority)?;
         let certificates = certificates.iter().map(|certificate| CertificateDer::from(certificate.clone()));
         let verifier = verifier(certificates.collect(), &provider);
-        tls.with_webpki_verifier(verifier.map_err(|e| format!("its certificate-authority: {e}"))?)
+        tls.with_webpki_verifier(verifier.map_err(|e| invalid("certificate-authority", e))?)
     };
     match client_certificate(&config.auth_info)? {
-        Some((chain, key)) => tls.with_client_auth_cert(chain, key).map_err(|e| format!("its client-key: {e}")),
+        Some((chain, key)) => tls.with_client_auth_cert(chain, key).map_err(|e| invalid("client-key", e)),
         None => Ok(tls.with_no_client_auth()),
     }
 }
@@ -54,12 +73,12 @@ pub(super) fn tls_config(config: &Config) -> Result<ClientConfig, String> {
 fn verifier(
     certificates: Vec<CertificateDer<'static>>,
     provider: &Arc<CryptoProvider>,
-) -> Result<Arc<WebPkiServerVerifier>, String> {
+) -> Result<Arc<WebPkiServerVerifier>, Cause> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates {
-        roots.add(certificate).map_err(|e| e.to_string())?;
+        roots.add(certificate)?;
     }
-    WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build().map_err(|e| e.to_string())
+    WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build().map_err(Cause::from)
 }
 
 /// Verifies the API server by a file with certificate authorities, which Kubernetes replaces as it
@@ -79,16 +98,16 @@ struct LoadedAuthority {
 }
 
 impl LoadedAuthority {
-    fn new(pem: Vec<u8>, provider: &Arc<CryptoProvider>) -> Result<Self, String> {
+    fn new(pem: Vec<u8>, provider: &Arc<CryptoProvider>) -> Result<Self, Cause> {
         let certificates = CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>();
-        let verifier = verifier(certificates.map_err(|e| e.to_string())?, provider)?;
+        let verifier = verifier(certificates?, provider)?;
         Ok(Self { pem, verifier })
     }
 }
 
 impl RotatingAuthority {
-    fn read(file: PathBuf, provider: Arc<CryptoProvider>) -> Result<Self, String> {
-        let pem = std::fs::read(&file).map_err(|e| e.to_string())?;
+    fn read(file: PathBuf, provider: Arc<CryptoProvider>) -> Result<Self, Cause> {
+        let pem = std::fs::read(&file)?;
         let current = Mutex::new(LoadedAuthority::new(pem, &provider)?);
         Ok(Self { file, provider, current })
     }
@@ -98,9 +117,9 @@ impl RotatingAuthority {
     }
 
     fn reload(&self) {
-        let read = std::fs::read(&self.file).map_err(|e| e.to_string());
+        let read = std::fs::read(&self.file).map_err(Cause::from);
         let mut current = self.current.lock().expect("no holder of this lock panics");
-        if read.as_ref() == Ok(&current.pem) {
+        if read.as_ref().is_ok_and(|pem| *pem == current.pem) {
             return;
         }
         match read.and_then(|pem| LoadedAuthority::new(pem, &self.provider)) {
@@ -134,7 +153,7 @@ impl Trust for AnyCertificate {
 
 type ClientCertificate = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
-fn client_certificate(auth: &AuthInfo) -> Result<Option<ClientCertificate>, String> {
+fn client_certificate(auth: &AuthInfo) -> Result<Option<ClientCertificate>, TlsSettingsError> {
     let key_data = auth.client_key_data.as_ref().map(|data| data.expose_secret().to_owned());
     let certificate =
         read_pem("client-certificate", auth.client_certificate_data.as_deref(), auth.client_certificate.as_deref())?;
@@ -142,23 +161,23 @@ fn client_certificate(auth: &AuthInfo) -> Result<Option<ClientCertificate>, Stri
     let (certificate, key) = match (certificate, key) {
         (Some(certificate), Some(key)) => (certificate, key),
         (None, None) => return Ok(None),
-        (Some(_), None) => return Err("its user has a client-certificate and no client-key".to_owned()),
-        (None, Some(_)) => return Err("its user has a client-key and no client-certificate".to_owned()),
+        (Some(_), None) => return Err(TlsSettingsError::NoKey),
+        (None, Some(_)) => return Err(TlsSettingsError::NoCertificate),
     };
     let chain = CertificateDer::pem_slice_iter(&certificate).collect::<Result<_, _>>();
-    let chain = chain.map_err(|e| format!("its client-certificate: {e}"))?;
-    let key = PrivateKeyDer::from_pem_slice(&key).map_err(|e| format!("its client-key: {e}"))?;
+    let chain = chain.map_err(|e| invalid("client-certificate", e))?;
+    let key = PrivateKeyDer::from_pem_slice(&key).map_err(|e| invalid("client-key", e))?;
     Ok(Some((chain, key)))
 }
 
 /// Reads PEM text that a kubeconfig has itself, as base64, or in another file.
-fn read_pem(field: &str, data: Option<&str>, file: Option<&str>) -> Result<Option<Vec<u8>>, String> {
+fn read_pem(field: &str, data: Option<&str>, file: Option<&str>) -> Result<Option<Vec<u8>>, TlsSettingsError> {
     match (data, file) {
         (Some(data), _) => {
             let decoded = serde_json::from_value::<ByteString>(json!(data));
-            decoded.map(|bytes| Some(bytes.0)).map_err(|e| format!("its {field}-data: {e}"))
+            decoded.map(|bytes| Some(bytes.0)).map_err(|e| invalid(format!("{field}-data"), e))
         }
-        (None, Some(file)) => std::fs::read(file).map(Some).map_err(|e| format!("its {field} {file}: {e}")),
+        (None, Some(file)) => std::fs::read(file).map(Some).map_err(|e| invalid(format!("{field} {file}"), e)),
         (None, None) => Ok(None),
     }
 }

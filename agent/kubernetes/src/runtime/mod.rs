@@ -5,76 +5,62 @@
 //! lifecycle (`attempt`). Dropping the runtime ends these tasks and changes nothing in the cluster;
 //! the next runtime takes everything over (`recovery`).
 //!
-//! Modules only use those further down in this list:
+//! A module imports only those further down in this table, which `.ci/structure` checks.
 //!
-//! | modules | contents |
+//! | Module | Purpose |
 //! |---|---|
-//! | `recovery`, `unattended` | attempts that a new runtime takes over, and orphaned objects; attempts of clusters without an agent |
-//! | `attempt`, `page` | an attempt's lifecycle; connections to its dashboard |
-//! | `scaling` | requests to the cluster's autoscaler |
-//! | `job_logs` | the logs of Jobs whose pods come and go |
-//! | `shared` | the state that attempts share |
-//! | `assignment`, `refusal` | the nodes of gated pods; members that their nodes don't accept |
-//! | `run_policy` | the retries and progress of Jobs |
-//! | `defined` | the outcome, waits and pods of objects whose kind is described by a definition |
-//! | `verdict`, `waits` | the cause of an attempt's failure; what it waits for |
-//! | `ownership`, `progress`, `manifests` | the pods of an attempt; its progress by its objects; the layout of these objects |
-//! | `found`, `shared_services` | the objects that a new runtime finds; Services that several attempts use |
-//! | `records` | records of attempts, and where they are stored |
-//! | `launch_cache`, `pod_creation_errors`, `pod_events`, `logs`, `guards`, `newcomers`, `frameworks`, `served_kinds` | services for attempts |
-//! | `nodes`, `watching`, `jobs`, `seen`, `incidents`, `api_client`, `protobuf`, `response_cache` | watches and requests |
-//! | `departed`, `pod_wait`, `failure`, `gang`, `pods`, `kinds`, `labels`, `settings` | types and functions without state |
+//! | `log_requests` | The runtime's methods that read logs |
+//! | `recovery` | Takes over the attempts of earlier runtimes, and ends orphans |
+//! | `attempt` | The lifecycle of one attempt |
+//! | `attempt::end` | Its last step: stops the members, deletes the objects, and confirms that nothing runs |
+//! | `attempt::follow` | Its second step: releases pods, and has the attempt judged until it ends |
+//! | `attempt::launch` | Its first step: records the attempt, has it laid out, and creates its objects |
+//! | `scaling` | Asks the cluster's autoscaler for nodes |
+//! | `page` | Connects to dashboards and into pods |
+//! | `logs` | Copies and reads the logs of pods |
+//! | `kinds` | The hooks of the kinds that need code |
+//! | `context` | The state of the runtime and of each attempt |
+//! | `judge` | Whether an attempt runs, waits or has failed, and whose fault that is |
+//! | `layout` | The objects and pod templates of a launch order. Pure |
+//! | `log_store` | The copies of logs |
+//! | `guards` | Leases and code for the guards in pods |
+//! | `records` | The record of each attempt |
+//! | `run_policy` | The counts of a Job's retries and completions. Pure |
+//! | `observe` | The watches of objects and nodes |
+//! | `api_client` | Requests to the API server |
+//! | `objects` | Kinds, fields, and the meaning of one pod's status. Pure |
+//! | `settings` | The agent's settings |
 
 mod api_client;
-mod assignment;
 mod attempt;
-mod code_server;
-mod defined;
-mod departed;
-mod failure;
-mod found;
-mod frameworks;
-mod gang;
+mod context;
 mod guards;
-mod incidents;
-mod jobs;
+mod judge;
 mod kinds;
-pub(crate) mod labels;
-mod launch_cache;
+mod layout;
+mod log_requests;
+mod log_store;
 mod logs;
-mod manifests;
-mod nodes;
-mod observed;
-mod ownership;
+mod objects;
+mod observe;
 mod page;
-mod pod_creation_errors;
-mod pod_events;
-mod pod_wait;
-mod pods;
-mod progress;
-mod protobuf;
 mod records;
 mod recovery;
-mod refusal;
-mod response_cache;
 mod run_policy;
 mod scaling;
-mod served_kinds;
 mod settings;
-mod shared;
-mod shared_services;
 #[cfg(test)]
 mod tests;
-mod unattended;
-mod unauthenticated;
-mod verdict;
-mod waits;
-mod watching;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use agent_cluster::{Assignment, KnownAttempt, MemberAssignment};
+use agent_runtime::code::CodeCache;
+use agent_runtime::page::{Page, PageError, gone};
+use agent_runtime::tokens::TokenSource;
+use agent_runtime::{Devices, FrameworkCheck, Runtime, RuntimeError, RuntimeEvent};
 use kube::Client;
 use protocol::autoscaling::{FailedOrder, ScaleOrder};
 use protocol::control::{AttemptState, LaunchOrder};
@@ -84,32 +70,31 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
-pub use logs::{KubernetesLog, LogError};
+use self::api_client::ApiClient;
+use self::api_client::launch_cache::LaunchCache;
+use self::attempt::Origin;
+use self::context::shared::{AttemptHandle, Shared};
+use self::context::shared_services::SharedServices;
+use self::log_store::folder::LogFolder;
+use self::observe::node_health::ObservedNodes;
+use self::observe::pod_creation_errors::PodCreationErrors;
+use self::observe::watches;
+use self::records::Launch;
+use self::records::size::AttemptSize;
+use self::records::store::RecordStore;
+use self::recovery::spawn_task;
+use self::scaling::Scaling;
+use crate::kube::{NodeHealthSender, labels};
+
+pub use log_store::output::{KubernetesLog, LogError};
 pub use records::encoding::describe;
 pub use settings::{GuardSettings, KubernetesSettings, Pin, ProvisioningClass, PullPolicy};
-
-use agent_cluster::{Assignment, KnownAttempt, MemberAssignment};
-use agent_runtime::code::CodeCache;
-use agent_runtime::page::{Page, PageError, gone};
-use agent_runtime::tokens::TokenSource;
-use agent_runtime::{Devices, FrameworkCheck, Runtime, RuntimeError, RuntimeEvent};
-use api_client::ApiClient;
-use attempt::Origin;
-use launch_cache::LaunchCache;
-use logs::LogFolder;
-use nodes::ObservedNodes;
-use pod_creation_errors::PodCreationErrors;
-use records::Launch;
-use records::size::AttemptSize;
-use records::store::RecordStore;
-use recovery::spawn_task;
-use shared::{AttemptHandle, Shared};
-use shared_services::SharedServices;
 
 /// Runs attempts as objects of a cluster. All clones share one runtime.
 #[derive(Clone)]
 pub struct KubernetesRuntime {
     shared: Arc<Shared>,
+    scaling: Arc<Scaling>,
     /// Ends all tasks with the last clone.
     _guard: Arc<DropGuard>,
 }
@@ -118,6 +103,18 @@ impl KubernetesRuntime {
     /// Creates a runtime with the rights of this client, and starts to watch the cluster. Call
     /// `recover` before anything else.
     pub fn new(client: Client, settings: KubernetesSettings, events: mpsc::Sender<RuntimeEvent>) -> Self {
+        let (runtime, nodes) = Self::with_shared_nodes(client.clone(), settings, events);
+        tokio::spawn(runtime.shared.end.clone().run_until_cancelled_owned(nodes.follow_nodes(client)));
+        runtime
+    }
+
+    /// Does the same as [`Self::new`], but leaves the watch of nodes to the feed that gets the returned sender.
+    pub fn with_shared_nodes(
+        client: Client,
+        settings: KubernetesSettings,
+        events: mpsc::Sender<RuntimeEvent>,
+    ) -> (Self, NodeHealthSender) {
+        let (node_sender, node_updates) = mpsc::channel(observe::node_health::QUEUED_UPDATES);
         let api = ApiClient::new(client, settings.request_timeout);
         let end = CancellationToken::new();
         let shared = Arc::new(Shared {
@@ -136,25 +133,26 @@ impl KubernetesRuntime {
             code: OnceLock::new(),
             served_kinds: Mutex::default(),
             watched_kinds: watch::Sender::default(),
-            scaling: Default::default(),
             end: end.clone(),
             settings,
             api,
         });
         let labels = labels::cluster_selector(&shared.settings.cluster);
-        let watches = watching::all(shared.api.clone(), labels, shared.seen.clone(), shared.watched_kinds.subscribe());
+        let watches = watches::all(shared.api.clone(), labels, shared.seen.clone(), shared.watched_kinds.subscribe());
         tokio::spawn(end.clone().run_until_cancelled_owned(watches));
         tokio::spawn({
             let shared = shared.clone();
-            async move { shared.end.run_until_cancelled(shared.nodes.follow(&shared.api, &shared.seen)).await }
+            async move { shared.end.run_until_cancelled(shared.nodes.follow(&shared.api, &shared.seen, node_updates)).await }
         });
+        let scaling = Arc::<Scaling>::default();
         if let Some(autoscaling) = shared.settings.autoscaling.clone() {
+            let scaling = scaling.clone();
             let shared = shared.clone();
-            tokio::spawn(
-                async move { shared.end.run_until_cancelled(Box::pin(scaling::run(&shared, &autoscaling))).await },
-            );
+            tokio::spawn(async move {
+                shared.end.run_until_cancelled(Box::pin(scaling::run(&shared, &scaling, &autoscaling))).await
+            });
         }
-        Self { shared, _guard: Arc::new(end.drop_guard()) }
+        (Self { shared, scaling, _guard: Arc::new(end.drop_guard()) }, NodeHealthSender(node_sender))
     }
 
     /// Sets the source of attempts' tokens. Call it once, before the first launch.
@@ -205,17 +203,17 @@ impl KubernetesRuntime {
 
     /// Sets the nodes that the cluster's autoscaler is to provide.
     pub fn set_node_orders(&self, orders: Vec<ScaleOrder>) {
-        self.shared.scaling.set_orders(orders);
+        self.scaling.set_orders(orders);
     }
 
     /// Returns those of these orders whose nodes will not come.
     pub fn failed_node_orders(&self) -> Vec<FailedOrder> {
-        self.shared.scaling.failures()
+        self.scaling.failures()
     }
 
     /// Returns what the autoscaler has last said about the other orders.
     pub fn delayed_node_orders(&self) -> Vec<FailedOrder> {
-        self.shared.scaling.delays()
+        self.scaling.delays()
     }
 
     /// Returns whether attempts can end themselves here when the cluster is cut off.
@@ -276,7 +274,7 @@ impl Runtime for KubernetesRuntime {
         let (handle, is_new) = self.shared.reserve(attempt, || AttemptHandle::new(AttemptState::Accepted));
         if is_new {
             if self.shared.settings.autoscaling.is_some() {
-                self.shared.scaling.note_launch(order);
+                self.scaling.note_launch(order);
             }
             let launch = Launch { number, order: order.clone(), devices: devices.clone() };
             spawn_task(&self.shared, attempt, handle, Origin::Ordered(Box::new(launch)));
@@ -297,7 +295,10 @@ impl Runtime for KubernetesRuntime {
         grace_ms: u64,
     ) -> Result<(), RuntimeError> {
         let Some(handle) = self.shared.lock_attempts().get(&order.attempt).cloned() else { return Ok(()) };
-        let (members, leaving, missing, next) = (members.to_vec(), leaving.to_vec(), vec![], BTreeMap::new());
+        let members = members.to_vec();
+        let leaving = leaving.to_vec();
+        let missing = vec![];
+        let next = BTreeMap::new();
         let size = AttemptSize { number, grace_ms, members, leaving, missing, next };
         if order.spec.is_serving() {
             handle.revised.send_replace(Some(Arc::new(order.clone())));
@@ -358,6 +359,6 @@ impl Runtime for KubernetesRuntime {
     }
 
     async fn frameworks(&self) -> Vec<FrameworkCheck> {
-        frameworks::check(&self.shared.api).await
+        kinds::check_frameworks(&self.shared.api).await
     }
 }

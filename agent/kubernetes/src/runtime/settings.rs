@@ -192,7 +192,7 @@ impl KubernetesSettings {
     }
 
     /// Returns the priority class of such workloads. `None` is the cluster's default.
-    pub(super) fn priority_class_for(&self, preemptible: Preemptible) -> Option<&String> {
+    pub(crate) fn priority_class_for(&self, preemptible: Preemptible) -> Option<&String> {
         match preemptible {
             Preemptible::Yes => self.priority_class.as_ref(),
             Preemptible::No => self.non_preemptible_priority_class.as_ref().or(self.priority_class.as_ref()),
@@ -200,7 +200,7 @@ impl KubernetesSettings {
     }
 
     /// Returns true if no pod of a workload may run outside its placement.
-    pub(super) fn requires_planned_nodes(&self, spec: &WorkloadSpec) -> bool {
+    pub(crate) fn requires_planned_nodes(&self, spec: &WorkloadSpec) -> bool {
         spec.placement.pin
             || spec.placement.topology.is_required()
             || spec.placement.spot == Spot::Never
@@ -208,7 +208,7 @@ impl KubernetesSettings {
     }
 
     /// Returns how long the scheduler may refuse a pod on its planned node. That ends before the pod counts as stuck.
-    pub(super) fn refusal_patience(&self) -> Duration {
+    pub(crate) fn refusal_patience(&self) -> Duration {
         REFUSAL_PATIENCE.min(self.start_patience / 2)
     }
 }

@@ -75,12 +75,21 @@ pub fn read_json<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
     }
 }
 
+/// Why a file's JSON can't be used.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ParseError {
+    #[error("a later version of Tidewater wrote it, with `{0}`, which must not be ignored")]
+    CriticalField(String),
+    #[error(transparent)]
+    Json(serde_json::Error),
+}
+
 /// Reads JSON that this module or the job has written.
-pub(super) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+pub(super) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ParseError> {
     let Marks { critical } = serde_json::from_slice(bytes).unwrap_or_default();
     match critical.iter().find(|name| !KNOWN.contains(&name.as_str())) {
-        Some(name) => Err(format!("a later version of Tidewater wrote it, with `{name}`, which must not be ignored")),
-        None => serde_json::from_slice(bytes).map_err(|e| e.to_string()),
+        Some(name) => Err(ParseError::CriticalField(name.clone())),
+        None => serde_json::from_slice(bytes).map_err(ParseError::Json),
     }
 }
 

@@ -114,15 +114,15 @@ impl NodeSlices {
 }
 
 /// Returns the request for NVIDIA's slices of a node.
-pub(crate) fn slices_of(node: &NodeName) -> Result<http::Request<Vec<u8>>, String> {
+pub(crate) fn slices_of(node: &NodeName) -> Result<http::Request<Vec<u8>>, kube::core::request::Error> {
     list(&ListParams::default().fields(&format!("spec.driver={DRIVER},spec.nodeName={node}")))
 }
 
 /// Returns a request for a single slice, which shows whether there are any.
-pub(crate) fn any_slice() -> Result<http::Request<Vec<u8>>, String> {
+pub(crate) fn any_slice() -> Result<http::Request<Vec<u8>>, kube::core::request::Error> {
     list(&ListParams::default().fields(&format!("spec.driver={DRIVER}")).limit(1))
 }
 
-fn list(params: &ListParams) -> Result<http::Request<Vec<u8>>, String> {
-    Request::new(&*SLICES.path).list(params).map_err(|error| error.to_string())
+fn list(params: &ListParams) -> Result<http::Request<Vec<u8>>, kube::core::request::Error> {
+    Request::new(&*SLICES.path).list(params)
 }

@@ -9,6 +9,7 @@ use protocol::sku::ModelRule;
 use super::summary::{DeviceSummary, Model, SliceSummary};
 use super::{DRIVER, GPU_CLASS, NodeSlices, SLICE_CLASS};
 use crate::kube::NodeObject;
+use crate::kube::node_error::NodeError;
 use crate::kube::summary::node;
 
 #[derive(Debug, Clone, Copy)]
@@ -96,7 +97,7 @@ fn by_model<'a>(all: &[PoolDevice<'a>]) -> (DevicesByModel<'a>, BTreeMap<&'a str
 }
 
 /// Returns a node with the devices of its slices. Fails if it has too many.
-pub(super) fn add_slices<'a>(node: &ClusterNode, slices: &[&'a SliceSummary]) -> Result<NodeWithSlices<'a>, String> {
+pub(super) fn add_slices<'a>(node: &ClusterNode, slices: &[&'a SliceSummary]) -> Result<NodeWithSlices<'a>, NodeError> {
     let all = complete_pools(slices);
     let mut node = node.clone();
     if all.is_empty() {
@@ -122,7 +123,7 @@ pub(super) fn add_slices<'a>(node: &ClusterNode, slices: &[&'a SliceSummary]) ->
     // A device that is listed twice counts once.
     let counted: BTreeMap<Box<str>, PoolDevice<'_>> = devices.into_iter().map(|at| (at.id(), at)).collect();
     if counted.len() > MAX_DEVICES as usize {
-        return Err(format!("{} devices of {DRIVER}; a node has at most {MAX_DEVICES}", counted.len()));
+        return Err(NodeError::TooManyDevices(counted.len()));
     }
     let products: BTreeSet<&str> =
         counted.values().filter_map(|at| Some(&*at.device.model.as_ref().ok()?.product)).collect();
@@ -162,7 +163,11 @@ fn note(before: Option<String>, uncounted: Vec<String>, tainted: &[(&str, &str)]
 }
 
 /// Reads a Node object, together with the node's slices.
-pub(crate) fn read_node(object: &NodeObject, rules: &[ModelRule], slices: &NodeSlices) -> Result<ClusterNode, String> {
+pub(crate) fn read_node(
+    object: &NodeObject,
+    rules: &[ModelRule],
+    slices: &NodeSlices,
+) -> Result<ClusterNode, NodeError> {
     let node = node(object, rules)?;
     let slices = slices.summaries();
     Ok(add_slices(&node, &slices.iter().collect::<Vec<_>>())?.node)

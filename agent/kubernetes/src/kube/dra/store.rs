@@ -11,6 +11,7 @@ use super::offer::{NodeWithSlices, PoolDevice, add_slices, devices, newest_gener
 use super::summary::{ClaimSummary, SliceSummary};
 use super::{DRIVER, TaintRule};
 use crate::kube::follow::WatchUpdate;
+use crate::kube::node_error::NodeError;
 
 type Key = Box<str>;
 
@@ -172,7 +173,7 @@ impl DeviceStore {
         node: &ClusterNode,
         pods: impl FnOnce(&ClusterNode) -> NodePods,
         attempt: impl Fn(&str) -> Option<AttemptId>,
-    ) -> Result<(ClusterNode, NodePods), String> {
+    ) -> Result<(ClusterNode, NodePods), NodeError> {
         let Some(keys) = self.slices_of.get(&node.name) else { return Ok((node.clone(), pods(node))) };
         let tainted = Vec::from_iter(keys.iter().filter_map(|key| Some(self.with_taint_rules(self.slices.get(key)?))));
         let slices: Vec<&SliceSummary> = tainted.iter().map(AsRef::as_ref).collect();

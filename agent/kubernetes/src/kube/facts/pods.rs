@@ -13,8 +13,8 @@ use super::nodes::counted;
 use super::selectors::label_selector;
 use super::table::{Row, qualified};
 use crate::kube::federation::{FEDERATION, FederationId};
+use crate::kube::labels::{ATTEMPT, CLUSTER};
 use crate::kube::objects::{Container, PodObject, PodSpec, Requirements};
-use crate::runtime::labels::{ATTEMPT, CLUSTER};
 
 /// Recognises the objects of this agent's attempts, which coordinators know from their state.
 #[derive(Debug, Clone, Default)]

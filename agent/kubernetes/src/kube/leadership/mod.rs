@@ -12,7 +12,7 @@ mod lease;
 mod predecessor;
 mod settings;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use std::io::Write;
 use std::sync::Arc;

@@ -445,7 +445,7 @@ async fn lease_of_another_federation_is_rejected() {
 fn lease_deadlines_avoid_std_instant() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let folder = std::fs::read_dir(root.join("src/kube/leadership")).unwrap();
-    let elsewhere = ["../cluster/src/lease.rs", "../cluster/src/fence.rs", "src/runtime/guards.rs"];
+    let elsewhere = ["../cluster/src/lease.rs", "../cluster/src/fence.rs", "src/runtime/guards/mod.rs"];
     let files = folder.map(|entry| entry.unwrap().path()).filter(|file| !file.ends_with("tests.rs"));
     let files: Vec<_> = files.chain(elsewhere.map(|file| root.join(file))).collect();
     assert!(files.len() > 8, "{files:?}");
@@ -457,7 +457,7 @@ fn lease_deadlines_avoid_std_instant() {
 
 /// Returns the address of a server that has a config map, and the methods of all complete requests
 /// to it.
-async fn server() -> (std::net::SocketAddr, Arc<Mutex<Vec<String>>>) {
+pub(crate) async fn server() -> (std::net::SocketAddr, Arc<Mutex<Vec<String>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (address, sent) = (listener.local_addr().unwrap(), Arc::new(Mutex::new(vec![])));
     let heard = sent.clone();

@@ -4,11 +4,12 @@ use agent_cluster::ClusterNode;
 use protocol::sku::Sku;
 use serde_json::{Value, json};
 
-use super::super::amounts::Takes;
-use super::super::objects::{NodeObject, PodObject};
-use super::super::summary::{self, PodSummary};
+use crate::kube::amounts::Takes;
+use crate::kube::node_error::NodeError;
+use crate::kube::objects::{NodeObject, PodObject};
+use crate::kube::summary::{self, PodSummary};
 
-fn node(changes: Value) -> Result<ClusterNode, String> {
+fn node(changes: Value) -> Result<ClusterNode, NodeError> {
     let mut node = json!({
         "metadata": {"name": "gpu-0", "labels": {"nvidia.com/gpu.product": "NVIDIA-H100-80GB-HBM3", "x": "y"}},
         "spec": {},
@@ -73,18 +74,18 @@ fn cordon_and_fault_are_reported_separately() {
 
 #[test]
 fn invalid_quantity_error_names_node_and_field() {
-    let error = node(json!({"status": {"allocatable": {"memory": "lots"}}})).unwrap_err();
+    let error = node(json!({"status": {"allocatable": {"memory": "lots"}}})).unwrap_err().to_string();
     assert_eq!(
         error,
         "node gpu-0: status.allocatable.memory: \"lots\" is not a quantity: write a number such as 4, 500m or 16Gi"
     );
-    let error = node(json!({"status": {"allocatable": {"cpu": "-3"}}})).unwrap_err();
+    let error = node(json!({"status": {"allocatable": {"cpu": "-3"}}})).unwrap_err().to_string();
     assert_eq!(error, "node gpu-0: status.allocatable.cpu: \"-3\" is negative");
-    let error = node(json!({"status": {"allocatable": {"nvidia.com/gpu": "5000"}}})).unwrap_err();
+    let error = node(json!({"status": {"allocatable": {"nvidia.com/gpu": "5000"}}})).unwrap_err().to_string();
     assert_eq!(error, "node gpu-0: status.allocatable.nvidia.com/gpu: 5000 GPUs; a node has at most 1024");
     assert!(node(json!({"status": {"allocatable": {"cpu": ["4"]}}})).is_err());
     assert!(node(json!({"metadata": {"name": "a".repeat(253)}})).is_ok());
-    assert!(node(json!({"metadata": {"name": "a".repeat(254)}})).unwrap_err().contains("too long"));
+    assert!(node(json!({"metadata": {"name": "a".repeat(254)}})).unwrap_err().to_string().contains("too long"));
 }
 
 fn pod(spec: Value, status: Value) -> Option<PodSummary> {
@@ -163,7 +164,7 @@ fn pod_summary_reads_attempt_and_reports_errors() {
     assert_eq!(read(&object).attempt, None);
     let bad = pod(json!({"containers": [container("a", "1", "much", 0)]}), json!({})).unwrap();
     assert_eq!(
-        &*bad.takes.unwrap_err(),
+        &*bad.takes.unwrap_err().to_string(),
         "pod ns/p: spec.containers[a].resources.requests.memory: \"much\" is not a quantity: write a number such as 4, 500m \
          or 16Gi"
     );

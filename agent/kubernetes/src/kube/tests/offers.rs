@@ -5,11 +5,12 @@ use agent_cluster::{ClusterNode, Offer};
 use protocol::capacity::Sharing;
 use serde_json::{Value, json};
 
-use super::super::objects::{NodeObject, PodObject};
-use super::super::summary;
+use crate::kube::node_error::NodeError;
+use crate::kube::objects::{NodeObject, PodObject};
+use crate::kube::summary;
 
 /// Returns a node with these labels and units per resource. `nvidia.com/` is added to the names.
-fn node(labels: &[(&str, &str)], units: &[(&str, u32)]) -> Result<ClusterNode, String> {
+fn node(labels: &[(&str, &str)], units: &[(&str, u32)]) -> Result<ClusterNode, NodeError> {
     let labels: Value = labels.iter().map(|(label, value)| (format!("nvidia.com/{label}"), json!(value))).collect();
     let mut allocatable = json!({"cpu": "64", "memory": "1Ti", "nvidia.com/gds": "3", "rdma/ib": "8"});
     for (resource, units) in units {
@@ -95,10 +96,10 @@ fn mixed_node_counts_one_resource_and_warns() {
 
 #[test]
 fn invalid_gpu_counts_exclude_node() {
-    let error = node(&[("gpu.replicas", "many")], &[("gpu", 8)]).unwrap_err();
+    let error = node(&[("gpu.replicas", "many")], &[("gpu", 8)]).unwrap_err().to_string();
     assert_eq!(error, "node gpu-0: label nvidia.com/gpu.replicas: \"many\" is not a number of parts from 1 to 1000");
     assert!(node(&[("gpu.replicas", "1001")], &[("gpu", 8)]).is_err());
-    let error = node(&[("gpu.replicas", "2")], &[("gpu", 4_000)]).unwrap_err();
+    let error = node(&[("gpu.replicas", "2")], &[("gpu", 4_000)]).unwrap_err().to_string();
     assert_eq!(error, "node gpu-0: status.allocatable.nvidia.com/gpu: 2000 GPUs; a node has at most 1024");
 }
 

@@ -6,10 +6,11 @@ use agent_cluster::{ClusterNode, KubernetesInput, MemberPod, NodePods, Offer, Po
 use proptest::prelude::*;
 use protocol::ids::{AttemptId, AttemptNumber, NodeName, Uid};
 
-use super::super::amounts::Takes;
-use super::super::follow::WatchUpdate;
-use super::super::store::Store;
-use super::super::summary::PodSummary;
+use crate::kube::amounts::Takes;
+use crate::kube::follow::WatchUpdate;
+use crate::kube::node_error::NodeError;
+use crate::kube::store::Store;
+use crate::kube::summary::PodSummary;
 
 fn name(n: u8) -> NodeName {
     NodeName::new(format!("n{n}")).unwrap()
@@ -109,7 +110,10 @@ fn cluster_without_nodes_is_reported_once() {
 #[test]
 fn invalid_node_is_excluded_with_one_warning() {
     let (mut store, mut received) = (store(), Received::default());
-    store.nodes(WatchUpdate::Listed(vec![(key(1), Err("node n1: nonsense".into())), (key(2), Ok(node(2, 10)))]));
+    store.nodes(WatchUpdate::Listed(vec![
+        (key(1), Err(NodeError::Pod("node n1: nonsense".into()))),
+        (key(2), Ok(node(2, 10))),
+    ]));
     store.pods(WatchUpdate::Listed(vec![]));
     received.take(&mut store);
     assert_eq!(received.0.keys().collect::<Vec<_>>(), [&name(2)]);

@@ -1,7 +1,11 @@
 //! Sends requests to the API server: each with a timeout, within a limit on the requests in flight
 //! ([`request_limit`]), and with errors that say whether a retry may help.
 
+pub(super) mod launch_cache;
+pub(super) mod protobuf;
 pub(super) mod request_limit;
+pub(super) mod response_cache;
+pub(super) mod served_kinds;
 pub(super) mod writes;
 
 use std::fmt::Debug;
@@ -14,17 +18,17 @@ use protocol::errors::FailureClass;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use super::failure::{is_denied_admission, is_failed_admission, names_missing_object};
-use super::kinds::Kind;
+use self::request_limit::{RequestLimit, RequestPermit};
+use super::objects::failure::{is_denied_admission, is_failed_admission, names_missing_object};
+use super::objects::kind::Kind;
 use crate::kube::{with_causes, with_retry_after};
-use request_limit::{RequestLimit, RequestPermit};
 
 /// The number of objects in one page of a list.
 const PAGE_SIZE: u32 = 500;
 
 /// Why a request failed.
 #[derive(Debug, Clone, thiserror::Error)]
-pub(super) enum RequestError {
+pub(crate) enum RequestError {
     /// The API server responded with an error.
     #[error("the API server said {}: {}", .0.code, .0.message)]
     Rejected(Box<Status>),
@@ -35,7 +39,7 @@ pub(super) enum RequestError {
 
 /// The meaning of an error for a retry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ErrorKind {
+pub(crate) enum ErrorKind {
     /// A retry may succeed.
     Transient,
     /// A retry may succeed shortly after the API server started or the namespace was created. Later
@@ -51,7 +55,7 @@ pub(super) enum ErrorKind {
 
 impl RequestError {
     /// Classifies the error for retries.
-    pub(super) fn kind(&self) -> ErrorKind {
+    pub(crate) fn kind(&self) -> ErrorKind {
         let status = match self {
             RequestError::NoResponse(_) => return ErrorKind::Transient,
             RequestError::Rejected(status) => status,
@@ -88,7 +92,7 @@ impl RequestError {
 
     /// Returns whether the request may still be carried out. That is also so if the API server
     /// reports a timeout of its own or of its store.
-    pub(super) fn may_take_effect(&self) -> bool {
+    pub(crate) fn may_take_effect(&self) -> bool {
         match self {
             RequestError::NoResponse(_) => true,
             RequestError::Rejected(status) => status.code >= 500,
@@ -97,54 +101,54 @@ impl RequestError {
 
     /// Returns whether the agent lacks a right or the API server lacks the resource, so that
     /// retries at the agent's start are useless.
-    pub(super) fn is_misconfiguration(&self) -> bool {
+    pub(crate) fn is_misconfiguration(&self) -> bool {
         matches!(self, RequestError::Rejected(status) if matches!(status.code, 401 | 403 | 404))
     }
 
-    pub(super) fn is_forbidden(&self) -> bool {
+    pub(crate) fn is_forbidden(&self) -> bool {
         matches!(self, RequestError::Rejected(status) if status.code == 403)
     }
 
-    pub(super) fn is_not_found(&self) -> bool {
+    pub(crate) fn is_not_found(&self) -> bool {
         matches!(self, RequestError::Rejected(status) if status.code == 404)
     }
 
-    pub(super) fn is_conflict(&self) -> bool {
+    pub(crate) fn is_conflict(&self) -> bool {
         matches!(self, RequestError::Rejected(status) if status.code == 409)
     }
 }
 
 /// A client of the API server. All clones share one limit on requests.
 #[derive(Clone)]
-pub(super) struct ApiClient {
+pub(crate) struct ApiClient {
     client: Client,
     timeout: Duration,
     limit: RequestLimit,
 }
 
 impl ApiClient {
-    pub(super) fn new(client: Client, timeout: Duration) -> Self {
+    pub(crate) fn new(client: Client, timeout: Duration) -> Self {
         Self { client, timeout, limit: RequestLimit::new() }
     }
 
     /// Returns the underlying client. Its requests count only if they are sent by [`Self::send`].
-    pub(super) fn client(&self) -> Client {
+    pub(crate) fn client(&self) -> Client {
         self.client.clone()
     }
 
     /// Waits until another request may be sent.
-    pub(super) async fn permit(&self) -> RequestPermit {
+    pub(crate) async fn permit(&self) -> RequestPermit {
         self.limit.acquire().await
     }
 
     /// Sends a request once the limit allows it. The timeout starts then.
-    pub(super) async fn send<T>(&self, request: impl Future<Output = kube::Result<T>>) -> Result<T, RequestError> {
+    pub(crate) async fn send<T>(&self, request: impl Future<Output = kube::Result<T>>) -> Result<T, RequestError> {
         self.send_with(self.permit().await, request).await
     }
 
     /// Sends a request with a permit that the caller has acquired. An error is returned only after the
     /// delay that the server asks for, so that no caller retries earlier.
-    pub(super) async fn send_with<T>(
+    pub(crate) async fn send_with<T>(
         &self,
         permit: RequestPermit,
         request: impl Future<Output = kube::Result<T>>,
@@ -164,7 +168,7 @@ impl ApiClient {
     }
 
     /// Returns the API of a kind in one namespace, or in all.
-    pub(super) fn objects(&self, kind: Kind, namespace: Option<&str>) -> Api<DynamicObject> {
+    pub(crate) fn objects(&self, kind: Kind, namespace: Option<&str>) -> Api<DynamicObject> {
         match namespace {
             Some(namespace) => Api::namespaced_with(self.client(), namespace, &kind.resource()),
             None => Api::all_with(self.client(), &kind.resource()),
@@ -173,7 +177,7 @@ impl ApiClient {
 
     /// Lists the objects of a kind that match a label selector. The list is empty if the cluster
     /// does not know the kind.
-    pub(super) async fn list(
+    pub(crate) async fn list(
         &self,
         kind: Kind,
         namespace: Option<&str>,
@@ -189,7 +193,7 @@ impl ApiClient {
 
     /// Lists all objects that match a label selector, page by page. Returns the resource version of
     /// the list, too.
-    pub(super) async fn pages<K>(&self, api: &Api<K>, labels: &str) -> Result<(Vec<K>, String), RequestError>
+    pub(crate) async fn pages<K>(&self, api: &Api<K>, labels: &str) -> Result<(Vec<K>, String), RequestError>
     where
         K: Clone + DeserializeOwned + Debug,
     {
@@ -198,7 +202,7 @@ impl ApiClient {
 
     /// Lists all objects that match the parameters, page by page. Returns the resource version of
     /// the list, too.
-    pub(super) async fn pages_with<K>(
+    pub(crate) async fn pages_with<K>(
         &self,
         api: &Api<K>,
         parameters: ListParams,
@@ -206,7 +210,8 @@ impl ApiClient {
     where
         K: Clone + DeserializeOwned + Debug,
     {
-        let (mut found, mut page) = (vec![], parameters.limit(PAGE_SIZE));
+        let mut found = vec![];
+        let mut page = parameters.limit(PAGE_SIZE);
         loop {
             let listed = self.send(api.list(&page)).await?;
             found.extend(listed.items);
@@ -218,7 +223,7 @@ impl ApiClient {
     }
 
     /// Deletes an object by its UID, so that a successor with the same name stays.
-    pub(super) async fn delete_exact(
+    pub(crate) async fn delete_exact(
         &self,
         kind: Kind,
         metadata: &ObjectMeta,
@@ -234,7 +239,7 @@ impl ApiClient {
 
     /// Deletes an object. Returns false if it did not exist; one that existed may take time to
     /// disappear.
-    pub(super) async fn delete(
+    pub(crate) async fn delete(
         &self,
         kind: Kind,
         namespace: &str,

@@ -23,24 +23,24 @@ const FAST: Duration = Duration::from_millis(250);
 
 /// A limit on the requests in flight. All clones share it.
 #[derive(Clone)]
-pub(super) struct RequestLimit {
+pub(crate) struct RequestLimit {
     free: Arc<Semaphore>,
     limit: Arc<AtomicUsize>,
 }
 
 /// The permission to send one request, returned when it is dropped.
-pub(in crate::runtime) struct RequestPermit {
+pub(crate) struct RequestPermit {
     permit: OwnedSemaphorePermit,
     limit: RequestLimit,
 }
 
 impl RequestLimit {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { free: Arc::new(Semaphore::new(MAX)), limit: Arc::new(AtomicUsize::new(MAX)) }
     }
 
     /// Waits until another request may be sent.
-    pub(super) async fn acquire(&self) -> RequestPermit {
+    pub(crate) async fn acquire(&self) -> RequestPermit {
         let permit = self.free.clone().acquire_owned().await.expect("the semaphore is never closed");
         RequestPermit { permit, limit: self.clone() }
     }
@@ -53,7 +53,7 @@ impl RequestLimit {
 
 impl RequestPermit {
     /// Returns the permit, and adjusts the limit to the time that the request took.
-    pub(super) fn release(self, took: Duration) {
+    pub(crate) fn release(self, took: Duration) {
         let RequestPermit { permit, limit } = self;
         if took > SLOW && limit.update(|limit| (limit > MIN).then(|| limit - 1)) {
             permit.forget();

@@ -16,12 +16,11 @@ use kube::core::{Request, Status};
 use kube::{Api, Resource};
 use serde::{Deserialize, Serialize};
 
-use super::super::kinds::Manifest;
-use super::super::labels::MANAGER;
-use super::super::protobuf::DecodeError;
-use super::super::protobuf::{MetadataOnly, parse_status, read};
+use super::protobuf::{DecodeError, MetadataOnly, parse_status, read};
 use super::request_limit::RequestPermit;
 use super::{ApiClient, RequestError};
+use crate::kube::labels::MANAGER;
+use crate::runtime::objects::kind::Manifest;
 
 /// Accepted content types in order of preference. Older API servers have the second for custom
 /// resources, and all of them have the last.
@@ -31,7 +30,7 @@ const PROTOBUF: &[u8] = b"application/vnd.kubernetes.protobuf";
 
 /// How the API server treats fields that it does not know.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::runtime) enum UnknownFields {
+pub(crate) enum UnknownFields {
     /// It drops them without a search. For objects that the agent lays out itself.
     Ignore,
     /// It rejects the object and names them. For manifests that a person wrote, where a misspelt
@@ -51,7 +50,7 @@ impl UnknownFields {
 
 /// Whether a request changes anything.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::runtime) enum WriteMode {
+pub(crate) enum WriteMode {
     /// The API server only validates the object.
     DryRun,
     /// The API server stores the object.
@@ -60,7 +59,7 @@ pub(in crate::runtime) enum WriteMode {
 
 impl ApiClient {
     /// Creates an object of an attempt.
-    pub(in crate::runtime) async fn create(
+    pub(crate) async fn create(
         &self,
         permit: RequestPermit,
         namespace: &str,
@@ -74,7 +73,7 @@ impl ApiClient {
     }
 
     /// Creates an object of the agent's own.
-    pub(in crate::runtime) async fn post<K: Resource>(
+    pub(crate) async fn post<K: Resource>(
         &self,
         permit: RequestPermit,
         api: &Api<K>,
@@ -86,7 +85,7 @@ impl ApiClient {
 
     /// Replaces an object of an attempt. It must exist, and have the manifest's uid if that has
     /// one.
-    pub(in crate::runtime) async fn replace(
+    pub(crate) async fn replace(
         &self,
         namespace: &str,
         manifest: &Manifest,
@@ -99,7 +98,7 @@ impl ApiClient {
     }
 
     /// Replaces an object, which must exist.
-    pub(in crate::runtime) async fn put<K: Resource>(
+    pub(crate) async fn put<K: Resource>(
         &self,
         permit: RequestPermit,
         api: &Api<K>,
@@ -148,7 +147,7 @@ fn not_sent(error: impl Display) -> RequestError {
 
 /// The part of a response to a write that the agent reads.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
-pub(in crate::runtime) struct Written {
+pub(crate) struct Written {
     metadata: WrittenMetadata,
 }
 
@@ -161,29 +160,28 @@ struct WrittenMetadata {
 
 impl Written {
     /// Returns the object's uid.
-    pub(in crate::runtime) fn uid(self) -> Option<String> {
+    pub(crate) fn uid(self) -> Option<String> {
         self.metadata.uid
     }
 
     /// Returns the object's new resource version.
-    pub(in crate::runtime) fn version(self) -> Option<String> {
+    pub(crate) fn version(self) -> Option<String> {
         self.metadata.resource_version
     }
 }
 
 fn parse(response: &Response<Bytes>) -> kube::Result<Written> {
-    let (code, body) = (response.status(), response.body());
+    let code = response.status();
+    let body = response.body();
     let is_protobuf = response.headers().get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(PROTOBUF));
     if code.is_success() {
-        return match is_protobuf {
-            true => parse_protobuf(body).map_err(kube::Error::Service),
-            false => serde_json::from_slice(body).map_err(kube::Error::SerdeError),
+        return if is_protobuf {
+            parse_protobuf(body).map_err(kube::Error::Service)
+        } else {
+            serde_json::from_slice(body).map_err(kube::Error::SerdeError)
         };
     }
-    let status = match is_protobuf {
-        true => parse_status(body).ok(),
-        false => serde_json::from_slice::<Status>(body).ok(),
-    };
+    let status = if is_protobuf { parse_status(body).ok() } else { serde_json::from_slice::<Status>(body).ok() };
     // Proxies respond with plain text, and so does an overloaded API server.
     let from_text = || Status::failure(String::from_utf8_lossy(body).trim(), "");
     Err(kube::Error::Api(status.unwrap_or_else(from_text).with_code(code.as_u16()).boxed()))
@@ -192,15 +190,16 @@ fn parse(response: &Response<Bytes>) -> kube::Result<Written> {
 fn parse_protobuf(body: &[u8]) -> Result<Written, DecodeError> {
     let metadata = read::<MetadataOnly>(body)?.metadata.unwrap_or_default();
     let non_empty = |text: String| (!text.is_empty()).then_some(text);
-    let (uid, resource_version) = (non_empty(metadata.uid), non_empty(metadata.resource_version));
+    let uid = non_empty(metadata.uid);
+    let resource_version = non_empty(metadata.resource_version);
     Ok(Written { metadata: WrittenMetadata { uid, resource_version } })
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use super::super::super::protobuf::{Metadata, Refusal, encoded};
     use super::*;
+    use crate::runtime::api_client::protobuf::{Metadata, Refusal, encoded};
 
     const IN_JSON: &str = "application/json";
     const IN_PROTOBUF: &str = "application/vnd.kubernetes.protobuf;as=PartialObjectMetadata;g=meta.k8s.io;v=v1";

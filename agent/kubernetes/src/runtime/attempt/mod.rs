@@ -1,63 +1,30 @@
-//! The lifecycle of an attempt, which one task carries out: launch, follow and resize, end, clean
-//! up, and confirm that nothing runs any more.
+//! The lifecycle of an attempt, which one task carries out: [`launch`], [`follow`] and [`end`].
 
-mod confirm;
-mod context;
-mod devices;
-mod end;
-mod follow;
-mod gate;
-mod inquiry;
-mod isolation;
-mod job_progress;
-mod launch;
-mod layout;
-mod lineage;
-mod name;
-mod namespace;
-mod nodes;
-mod objects;
-mod obstacles;
-mod priority;
-mod quotas;
-mod resize;
-mod scope;
-mod serving;
-mod spark;
-mod stop;
-mod token_secrets;
-mod wait_clock;
+pub(super) mod end;
+pub(crate) mod follow;
+pub(super) mod launch;
 
-use std::collections::BTreeSet;
-use std::pin::pin;
 use std::time::Duration;
 
 use agent_runtime::tokens::{self, AttemptTokens};
-use context::shorten;
 use protocol::control::{AttemptState, LaunchOrder};
-use protocol::incident::NodeIncident;
-use serving::report::Reporter;
-use token_secrets::TokenSecrets;
 use tokio::sync::watch;
 
-use super::departed::DepartedPod;
-use super::logs::Copier;
+use self::end::scope::ObjectScope;
+use self::end::{END_GRACE_MS, clean_up, confirm, delete, inquiry};
+use self::follow::job_progress;
+use super::context::attempt::{AttemptContext, shorten};
+use super::judge::verdict::Verdict;
+use super::logs::copier::Copier;
+use super::objects::departed::DepartedPod;
 use super::records::launch_context::LaunchContext;
 use super::records::{AttemptRecord, Launch, Outcome};
-use super::verdict::Verdict;
 
-pub(super) use context::AttemptContext;
-pub(super) use scope::ObjectScope;
-
-/// The grace period for the remaining pods of an attempt that has ended, in ms.
-const END_GRACE_MS: u64 = 5_000;
-/// How long the grace period of an interrupted attempt waits for its logs to be opened. Its node may have seconds left.
-const LOG_HEAD_START: Duration = Duration::from_millis(500);
 /// How long a stop waits for the response to a create request. Members that already run are stopped only afterwards.
 const CREATE_PATIENCE: Duration = Duration::from_secs(10);
 
 /// How an attempt came to this runtime.
-pub(super) enum Origin {
+pub(crate) enum Origin {
     /// A launch order that has just come.
     Ordered(Box<Launch>),
     /// The record that an earlier runtime created, and the pods that the attempt should have and
@@ -68,7 +35,7 @@ pub(super) enum Origin {
 }
 
 impl Origin {
-    pub(super) fn order(&self) -> Option<&LaunchOrder> {
+    pub(crate) fn order(&self) -> Option<&LaunchOrder> {
         match self {
             Origin::Ordered(launch) => Some(&launch.order),
             Origin::Recorded(record, _) => record.order.as_ref(),
@@ -93,8 +60,8 @@ enum Start<'a> {
 }
 
 /// Carries out the whole lifecycle of an attempt.
-pub(super) async fn run(context: AttemptContext, origin: Origin) {
-    let scope = origin.order().map(ObjectScope::of).unwrap_or_default();
+pub(crate) async fn run(context: AttemptContext, origin: Origin) {
+    let scope = origin.order().map(ObjectScope::for_order).unwrap_or_default();
     if let Some(namespace) = &scope.namespace {
         context.shared.seen.expect_namespace(context.attempt, namespace);
     }
@@ -124,58 +91,13 @@ pub(super) async fn run(context: AttemptContext, origin: Origin) {
         Origin::Unknown => stopped_before_launch(&context),
     };
     // The outcome is recorded first, because it follows from the objects that are deleted next.
-    let outcome = end::record_outcome(&context, &ending.outcome).await;
+    let outcome = delete::record_outcome(&context, &ending.outcome).await;
     let mut was_killed = false;
     let cleanup = async { was_killed = Box::pin(clean_up(&context, &scope, &outcome, ending.grace_ms, *copier)).await };
     let state = Box::pin(inquiry::alongside(&context, outcome.clone(), cleanup)).await;
     context.report(job_progress::conclude(&context, if was_killed { AttemptState::killed() } else { state })).await;
     context.shared.seen.forget(context.attempt);
     context.shared.guard_leases.forget(context.attempt);
-}
-
-/// Returns once nothing of an attempt is left. True if it was stopped, and outlasted its grace period.
-async fn clean_up(
-    context: &AttemptContext,
-    scope: &ObjectScope,
-    outcome: &Outcome,
-    mut grace_ms: u64,
-    copier: Copier,
-) -> bool {
-    let is_stopped = outcome.state == AttemptState::Stopped;
-    let saves = is_stopped || NodeIncident::of(&outcome.state).is_some() || outcome.was_stuck;
-    let mut copy_logs = pin!(copier.finish(scope.namespace.as_deref(), !saves));
-    let mut members = BTreeSet::new();
-    match saves.then(|| context.shared.records.get(context.attempt)?.order).flatten() {
-        Some(order) => {
-            let head_start = if is_stopped { Duration::MAX } else { LOG_HEAD_START };
-            let save = Box::pin(async {
-                job_progress::seal(context, &outcome.state).await;
-                stop::let_members_save(context, &order, outcome).await
-            });
-            members = match tokio::time::timeout(head_start, &mut copy_logs).await {
-                Ok(()) => save.await,
-                Err(_) => tokio::join!(biased; save, copy_logs).0,
-            };
-            grace_ms = grace_ms.min(END_GRACE_MS);
-        }
-        None => {
-            Box::pin(job_progress::seal(context, &outcome.state)).await;
-            copy_logs.await;
-        }
-    }
-    let expects_late_objects = outcome.late && (is_stopped || context.outlast_late_requests().await);
-    loop {
-        end::delete_objects(context, scope, grace_ms, expects_late_objects).await;
-        // A workload that has succeeded does not start again, so nothing depends on what is left of it.
-        if outcome.state == AttemptState::Succeeded || confirm::has_no_pods(context).await {
-            break;
-        }
-    }
-    context.shared.services.release(context.attempt).await;
-    if outcome.state != AttemptState::Succeeded {
-        confirm::confirm_end(context).await;
-    }
-    is_stopped && context.shared.seen.was_any_killed(context.attempt, &members)
 }
 
 fn stopped_before_launch(context: &AttemptContext) -> Ending {
@@ -226,31 +148,11 @@ async fn launch_and_follow(context: &AttemptContext, start: Start<'_>) -> Verdic
         Ok(manifests) => manifests.once_created(),
         Err(state) => return state.into(),
     };
-    let gang = &manifests.gang;
-    let secrets = TokenSecrets::of(context, &manifests);
-    let is_serving = order.spec.is_serving();
-    let mut reporter = Reporter::of(context, order, &manifests).map(Box::new);
-    let reports = async {
-        match &mut reporter {
-            Some(reporter) => Box::pin(reporter.run()).await,
-            None => std::future::pending().await,
-        }
-    };
-    let verdict = tokio::select! {
+    tokio::select! {
         biased;
-        verdict = follow::follow(context, &manifests, gang) => verdict,
-        never = reports => match never {},
-        never = serving::revise::run(context, &manifests), if is_serving => match never {},
-        never = tokens.refresh(&secrets) => match never {},
-        never = gate::run(context, order, &manifests, gang) => match never {},
-        never = resize::keep_size(context), if !gang.is_sized_by_gate && !is_serving => match never {},
-        never = job_progress::track(context, &manifests) => match never {},
+        verdict = follow::until_end(context, order, &manifests, &mut tokens) => verdict,
         never = confirm::follow_departed(context) => match never {},
-    };
-    if let Some(reporter) = &mut reporter {
-        Box::pin(reporter.send()).await;
     }
-    verdict
 }
 
 /// Returns the grace period once the attempt is ordered to stop.

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use agent_runtime::logs::MemberReader;
@@ -17,12 +17,14 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::super::pod_events::remember_pods;
-use super::super::shared::Shared;
-use super::copy::{LogCopy, Progress, lock};
 use super::kubelet::RunLog;
-use super::source::{self, Source, Stage};
-use super::{blocking, list_pods};
+use super::pod_events::remember_pods;
+use super::selection::{list_pods, log_sources};
+use crate::runtime::context::shared::Shared;
+use crate::runtime::log_store::blocking;
+use crate::runtime::log_store::copy::{LogCopy, Progress};
+use crate::runtime::log_store::source::{Source, Stage};
+use crate::runtime::log_store::streams::Stream;
 
 /// How long the end waits for the logs of pods that have ended.
 const COPY_TIME: Duration = Duration::from_secs(10);
@@ -34,45 +36,11 @@ const OPEN_TIME: Duration = Duration::from_secs(2);
 const SETTLE_TIME: Duration = Duration::from_millis(200);
 /// The time after which a quiet attempt looks for free streams, and for a lower limit.
 const IDLE_TIME: Duration = Duration::from_secs(10);
-/// The most running pods whose logs are followed, in all and in one namespace. Each takes a connection to the API server.
-const MAX_STREAMS: usize = 2_048;
-const MAX_STREAMS_OF_NAMESPACE: usize = 512;
 /// The number of an attempt's logs that are opened in parallel. A Job may have thousands.
 const PARALLEL_OPENS: usize = 16;
 
-/// The number of followed logs in each namespace.
-#[derive(Clone, Default)]
-pub(super) struct Streams(Arc<Mutex<BTreeMap<String, usize>>>);
-
-/// The permission to follow one log.
-struct Stream {
-    all: Streams,
-    namespace: String,
-}
-
-impl Streams {
-    fn take(&self, namespace: &str) -> Option<Stream> {
-        let mut counts = lock(&self.0);
-        let has_room = counts.values().sum::<usize>() < MAX_STREAMS
-            && counts.get(namespace).is_none_or(|own| *own < MAX_STREAMS_OF_NAMESPACE);
-        has_room.then(|| {
-            *counts.entry(namespace.to_owned()).or_default() += 1;
-            Stream { all: self.clone(), namespace: namespace.to_owned() }
-        })
-    }
-}
-
-impl Drop for Stream {
-    fn drop(&mut self) {
-        let mut counts = lock(&self.all.0);
-        if let Some(count @ 2..) = counts.remove(&self.namespace) {
-            counts.insert(std::mem::take(&mut self.namespace), count - 1);
-        }
-    }
-}
-
 /// The copying of one attempt's logs.
-pub(in crate::runtime) struct Copier {
+pub(crate) struct Copier {
     shared: Arc<Shared>,
     attempt: AttemptId,
     /// `None` until a pod has started.
@@ -140,7 +108,7 @@ impl Copier {
     /// free streams, because its pods end soon.
     async fn start_copies(&mut self, pods: Vec<Pod>, is_last: bool) -> Vec<Source> {
         let order = self.shared.records.get(self.attempt).and_then(|record| record.current_order());
-        let mut sources = source::of_pods(order.as_ref(), pods);
+        let mut sources = log_sources(order.as_ref(), pods);
         sources.retain(|source| {
             source.stage != Stage::Waiting && (source.is_in_main || source.worker < Some(MAX_WORKERS))
         });
@@ -231,20 +199,5 @@ impl Drop for CopyTask {
         self.progress.send_if_modified(|progress| {
             *progress == Progress::Growing && std::mem::replace(progress, Progress::Partial) == Progress::Growing
         });
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn one_namespace_cannot_take_all_streams() {
-        let streams = Streams::default();
-        let take_all = |namespace: &str| Vec::from_iter(std::iter::from_fn(|| streams.take(namespace)));
-        let taken = ["a", "b", "c", "d", "e"].map(take_all);
-        assert_eq!(taken.each_ref().map(Vec::len), [512, 512, 512, 512, 0]);
-        drop(taken);
-        assert!(lock(&streams.0).is_empty());
     }
 }

@@ -9,18 +9,18 @@ use protocol::control::LaunchOrder;
 use protocol::ids::GroupName;
 use protocol::workload::Framework;
 
-use super::super::pods::{completion_index, phase};
 use super::selection::MemberPod;
+use crate::runtime::objects::pods::{completion_index, phase};
 
 /// The workers of a Job with a run policy.
-pub(super) struct JobWorkers {
+pub(crate) struct JobWorkers {
     group: GroupName,
     pub count: usize,
 }
 
 impl JobWorkers {
     /// Returns `None` for other workloads.
-    pub(super) fn of(order: &LaunchOrder) -> Option<Self> {
+    pub(crate) fn for_order(order: &LaunchOrder) -> Option<Self> {
         let policy = order.spec.run_policy().filter(|_| order.spec.framework() == Ok(Framework::Batch))?;
         let placement = order.placement.first()?;
         let is_one_index = order.task.as_ref().is_some_and(|task| task.is_job_index);
@@ -29,13 +29,13 @@ impl JobWorkers {
     }
 
     /// Names a pod after its worker.
-    pub(super) fn member(&self, worker: usize, pod: Pod) -> MemberPod {
+    pub(crate) fn member(&self, worker: usize, pod: Pod) -> MemberPod {
         MemberPod { name: format!("{}-{worker}", self.group), pod }
     }
 
     /// Returns the pods of one worker or of all, by age and with their workers. Pods without an index are numbered by
     /// age, and those beyond the number of workers continue the failed ones.
-    pub(super) fn select(&self, mut pods: Vec<Pod>, wanted: Option<u32>) -> Vec<(usize, Pod)> {
+    pub(crate) fn select(&self, mut pods: Vec<Pod>, wanted: Option<u32>) -> Vec<(usize, Pod)> {
         pods.sort_by_cached_key(|pod| (pod.metadata.creation_timestamp.clone(), pod.metadata.name.clone()));
         let mut failed = VecDeque::new();
         let numbered = pods.into_iter().enumerate().map(|(position, pod)| {

@@ -14,10 +14,10 @@ use protocol::log_lines::{format_time_ns, split_time_ns};
 use protocol::log_position::{LogHints, NewLines};
 use tokio::time::{sleep, timeout};
 
-use super::super::pods::has_ended;
-use super::super::shared::Shared;
-use super::source::{Source, Stage, runs};
 use crate::kube::with_causes;
+use crate::runtime::context::shared::Shared;
+use crate::runtime::log_store::source::{Source, Stage, runs};
+use crate::runtime::objects::pods::has_ended;
 
 const SECOND_NS: u64 = 1_000_000_000;
 /// How long the log of a container that has ended may be silent.
@@ -39,7 +39,7 @@ const ROTATED: &str = "[lines of this log may be missing here, because the kubel
 
 /// The reason why the rest of a log is missing.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Unreadable {
+pub(crate) enum Unreadable {
     #[error("its container is gone")]
     Gone,
     #[error("its node does not respond")]
@@ -77,7 +77,7 @@ impl Response {
 }
 
 /// The log of one run. Its lines begin with their times.
-pub(super) struct RunLog {
+pub(crate) struct RunLog {
     shared: Arc<Shared>,
     attempt: AttemptId,
     source: Source,

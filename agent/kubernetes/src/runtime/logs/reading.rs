@@ -16,13 +16,15 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::super::pods::{name_of, phase};
-use super::super::shared::Shared;
-use super::copy::{LogCopy, Progress};
 use super::job_workers::JobWorkers;
 use super::kubelet::RunLog;
-use super::source::{self, Source, Stage};
-use super::{KubernetesLog, LogError, blocking, list_pods, pods_of_worker};
+use super::selection::{list_pods, log_sources, pods_of_worker};
+use crate::runtime::context::shared::Shared;
+use crate::runtime::log_store::blocking;
+use crate::runtime::log_store::copy::{LogCopy, Progress};
+use crate::runtime::log_store::output::{KubernetesLog, LogError};
+use crate::runtime::log_store::source::{self, Source, Stage};
+use crate::runtime::objects::pods::{name_of, phase};
 
 /// The number of sources that are read in parallel, unless they are followed. A Job may have thousands.
 const PARALLEL_READS: usize = 16;
@@ -33,7 +35,7 @@ const COPIER_LOOKS: u32 = 20;
 const LOST_SOURCES: &str = "[the logs of some pods are not kept, because the agent's disk was full]\n";
 
 /// Opens a log.
-pub(super) async fn open(shared: &Arc<Shared>, request: &LogRequest) -> Result<KubernetesLog, LogError> {
+pub(crate) async fn open(shared: &Arc<Shared>, request: &LogRequest) -> Result<KubernetesLog, LogError> {
     let attempt = request.attempt;
     let state = shared.lock_attempts().get(&attempt).map(|handle| handle.state.subscribe());
     let is_live = state.as_ref().is_some_and(|state| !state.borrow().is_final());
@@ -45,7 +47,7 @@ pub(super) async fn open(shared: &Arc<Shared>, request: &LogRequest) -> Result<K
     } else {
         vec![]
     };
-    let job = order.as_ref().and_then(JobWorkers::of).filter(|_| request.container.is_none());
+    let job = order.as_ref().and_then(JobWorkers::for_order).filter(|_| request.container.is_none());
     let may_come = job.as_ref().is_some_and(|job| !pods.is_empty() && request.worker < Some(job.count as u32));
     let current = select(request, order.as_ref(), pods);
     let sources = with_departed(request, copy.as_deref(), &current);
@@ -105,7 +107,7 @@ fn is_wanted(request: &LogRequest, source: &Source) -> bool {
 /// Returns the sources of a request among the pods that exist.
 fn select(request: &LogRequest, order: Option<&LaunchOrder>, pods: Vec<Pod>) -> Vec<Source> {
     let Some(container) = &request.container else {
-        return source::of_pods(order, pods).into_iter().filter(|source| is_wanted(request, source)).collect();
+        return log_sources(order, pods).into_iter().filter(|source| is_wanted(request, source)).collect();
     };
     // A pod that has failed may have been replaced.
     let own = order.map(|order| pods_of_worker(pods, order, request.worker)).unwrap_or_default();
@@ -180,12 +182,10 @@ impl Reading {
         changes.mark_changed();
         loop {
             // A Job replaces pods that fail, and starts those of further indexes.
-            let is_done = match is_job {
-                true => request.worker.is_some() && current.iter().any(|source| source.stage == Stage::Succeeded),
-                false => {
-                    !current.is_empty()
-                        && current.iter().all(|one| !matches!(one.stage, Stage::Waiting | Stage::Running))
-                }
+            let is_done = if is_job {
+                request.worker.is_some() && current.iter().any(|source| source.stage == Stage::Succeeded)
+            } else {
+                !current.is_empty() && current.iter().all(|one| !matches!(one.stage, Stage::Waiting | Stage::Running))
             };
             if is_done || changes.changed().await.is_err() {
                 return;

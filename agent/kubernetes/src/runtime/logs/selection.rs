@@ -7,21 +7,19 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::Api;
 use protocol::control::{GroupPlacement, LaunchOrder};
 use protocol::ids::{AttemptId, GroupName};
+use protocol::log_excerpt::has_worker_logs;
 use protocol::workload::is_fixed;
 
-use super::super::api_client::ApiClient;
-use super::super::labels::{GROUP, ROLE, attempt_selector};
-use super::super::pods::{group_of, is_terminating, member_name, name_of, phase};
-use super::LogError;
 use super::job_workers::JobWorkers;
-
-/// The label with the index of an Indexed Job's pod.
-const INDEX: &str = "batch.kubernetes.io/job-completion-index";
-/// KubeRay's label of each pod of a Ray cluster.
-const RAY_CLUSTER: &str = "ray.io/cluster";
+use crate::kube::labels::{GROUP, ROLE, attempt_selector};
+use crate::runtime::api_client::ApiClient;
+use crate::runtime::kinds::{self, index_of};
+use crate::runtime::log_store::output::LogError;
+use crate::runtime::log_store::source::{Source, runs};
+use crate::runtime::objects::pods::{group_of, is_terminating, label, name_of, phase};
 
 /// Returns all pods of an attempt.
-pub(in crate::runtime) async fn list_pods(
+pub(crate) async fn list_pods(
     api: &ApiClient,
     namespace: Option<&str>,
     attempt: AttemptId,
@@ -35,15 +33,15 @@ pub(in crate::runtime) async fn list_pods(
 }
 
 /// A pod with the name of its member.
-pub(super) struct MemberPod {
+pub(crate) struct MemberPod {
     pub name: String,
     pub pod: Pod,
 }
 
 /// Returns the pods that a worker stands for, as its log does. Without one: the head or the driver, or else all members.
-pub(in crate::runtime) fn pods_of_worker(mut all: Vec<Pod>, order: &LaunchOrder, worker: Option<u32>) -> Vec<Pod> {
+pub(crate) fn pods_of_worker(mut all: Vec<Pod>, order: &LaunchOrder, worker: Option<u32>) -> Vec<Pod> {
     let placement = &order.placement;
-    match (worker, JobWorkers::of(order)) {
+    match (worker, JobWorkers::for_order(order)) {
         (Some(_), Some(job)) => job.select(all, worker).into_iter().map(|(_, pod)| pod).collect(),
         (Some(number), None) => Vec::from_iter(workers(all, order).remove(&number).map(|member| member.pod)),
         (None, _) if placement.iter().any(|group| is_fixed(&group.group)) => {
@@ -58,7 +56,7 @@ pub(in crate::runtime) fn pods_of_worker(mut all: Vec<Pod>, order: &LaunchOrder,
 }
 
 /// Returns the pods of all workers by their numbers, unless they are a Job's.
-pub(super) fn workers(mut all: Vec<Pod>, order: &LaunchOrder) -> BTreeMap<u32, MemberPod> {
+pub(crate) fn workers(mut all: Vec<Pod>, order: &LaunchOrder) -> BTreeMap<u32, MemberPod> {
     if order.spec.defined_kind().is_some() {
         return (0..).zip(workers_by_name(all, &order.placement)).collect();
     }
@@ -81,10 +79,10 @@ fn workers_by_name(all: Vec<Pod>, placement: &[GroupPlacement]) -> impl Iterator
 
 /// Returns the pods that print the program's output: Ray's submitter, which prints the log of the
 /// job's driver, or Spark's driver. In other frameworks, all members.
-pub(super) fn program_pods(pods: Vec<Pod>) -> Vec<MemberPod> {
+fn program_pods(pods: Vec<Pod>) -> Vec<MemberPod> {
     let is_main = |pod: &Pod| label(pod, ROLE).is_some() || label(pod, GROUP).is_some_and(|group| group == "driver");
-    let is_ray = pods.iter().any(|pod| label(pod, RAY_CLUSTER).is_some());
-    let has_main = is_ray || pods.iter().any(is_main);
+    let has_submitter = pods.iter().any(kinds::prints_through_submitter);
+    let has_main = has_submitter || pods.iter().any(is_main);
     let mut members: Vec<MemberPod> = pods
         .into_iter()
         .filter(|pod| !has_main || is_main(pod))
@@ -93,7 +91,7 @@ pub(super) fn program_pods(pods: Vec<Pod>) -> Vec<MemberPod> {
             MemberPod { name: format!("{}-{index}", label(&pod, GROUP).unwrap_or_default()), pod }
         })
         .collect();
-    if is_ray {
+    if has_submitter {
         // A submitter that replaces another prints the whole log again.
         members = members
             .into_iter()
@@ -106,7 +104,7 @@ pub(super) fn program_pods(pods: Vec<Pod>) -> Vec<MemberPod> {
 }
 
 /// Orders pods by group, and by the numbers in their names. Those that were replaced come last.
-pub(super) fn members_by_name(mut pods: Vec<Pod>, placement: &[GroupPlacement]) -> Vec<MemberPod> {
+fn members_by_name(mut pods: Vec<Pod>, placement: &[GroupPlacement]) -> Vec<MemberPod> {
     pods.sort_by_cached_key(|pod| {
         let parts: Vec<_> = name_of(pod).split('-').map(|part| (part.parse::<u64>().ok(), part.to_owned())).collect();
         (is_terminating(pod) || phase(pod) == "Failed", placement.iter().position(|own| is_of(pod, own)), parts)
@@ -116,10 +114,6 @@ pub(super) fn members_by_name(mut pods: Vec<Pod>, placement: &[GroupPlacement]) 
 
 fn is_of(pod: &Pod, placement: &GroupPlacement) -> bool {
     group_of(pod) == Some(placement.group.as_str())
-}
-
-pub(super) fn label(pod: &Pod, name: &str) -> Option<String> {
-    pod.metadata.labels.as_ref()?.get(name).cloned()
 }
 
 /// Returns the pods of a group's members by their indices.
@@ -144,20 +138,38 @@ fn group_pods(pods: Vec<Pod>, group: &GroupName) -> BTreeMap<u32, MemberPod> {
     members.map(member).collect()
 }
 
-/// Returns a member's index in its group, if its pod tells: Spark's number, which counts from 1,
-/// the index in the name of a member with its own Job, or the completion index of an Indexed Job.
-pub(in crate::runtime) fn index_of(pod: &Pod) -> Option<u32> {
-    let number = |text: String| text.parse::<u32>().ok();
-    if let Some(executor) = label(pod, "spark-exec-id").and_then(number) {
-        return executor.checked_sub(1);
+/// Returns the runs of the main containers among an attempt's pods. Those of one member are in the order of their age.
+pub(super) fn log_sources(order: Option<&LaunchOrder>, pods: Vec<Pod>) -> Vec<Source> {
+    let of_member = |member: &MemberPod, worker, is_in_main, is_named| {
+        let is_submitter = label(&member.pod, ROLE).is_some();
+        let own = |run| Source { member: member.name.clone(), worker, is_in_main, is_named, is_submitter, ..run };
+        Vec::from_iter(runs(&member.pod, None).into_iter().map(own))
+    };
+    if let Some(job) = order.and_then(JobWorkers::for_order) {
+        let of_pod = |(worker, pod)| of_member(&job.member(worker, pod), Some(worker as u32), true, job.count > 1);
+        return job.select(pods, None).into_iter().flat_map(of_pod).collect();
     }
-    if label(pod, RAY_CLUSTER).is_some() {
-        return None;
+    let numbered = order.map(|order| workers(pods.clone(), order)).unwrap_or_default();
+    let mut others: BTreeMap<String, (u32, MemberPod)> =
+        numbered.into_iter().map(|(number, member)| (name_of(&member.pod).to_owned(), (number, member))).collect();
+    let defined = order.filter(|order| order.spec.defined_kind().is_some());
+    let main = match defined {
+        Some(order) => members_by_name(pods, &order.placement),
+        None => program_pods(pods),
+    };
+    // Some pods may not exist yet.
+    let merged = order.filter(|order| defined.is_some() || !has_worker_logs(&order.spec));
+    let planned: u32 = merged.iter().flat_map(|order| &order.placement).map(GroupPlacement::members).sum();
+    let is_named = main.len() > 1 || planned > 1;
+    let mut sources = vec![];
+    for member in &main {
+        let worker = others.remove(name_of(&member.pod)).map(|(number, _)| number);
+        sources.extend(of_member(member, worker, true, is_named));
     }
-    match members::of_name(member_name(pod)?) {
-        Some((_, index)) => Some(index),
-        None => label(pod, INDEX).and_then(number),
-    }
+    let mut others = Vec::from_iter(others.into_values());
+    others.sort_by_key(|(number, _)| *number);
+    sources.extend(others.iter().flat_map(|(number, member)| of_member(member, Some(*number), false, false)));
+    sources
 }
 
 #[cfg(test)]
@@ -167,6 +179,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::runtime::kinds::job::task::COMPLETION_INDEX;
 
     fn pod(name: &str, group: &str, more: (&str, &str), member: &str) -> Pod {
         let mut labels = json!({GROUP: group});
@@ -185,10 +198,10 @@ mod tests {
     #[test]
     fn worker_pods_are_found_by_framework_metadata() {
         let batch = [
-            pod("b", "w", (INDEX, "10"), "w-$(RANK)"),
-            pod("a", "w", (INDEX, "2"), "w-$(RANK)"),
-            pod("c", "x", (INDEX, "0"), "x-0"),
-            pod("d", "x", (INDEX, "0"), "x-1"),
+            pod("b", "w", (COMPLETION_INDEX, "10"), "w-$(RANK)"),
+            pod("a", "w", (COMPLETION_INDEX, "2"), "w-$(RANK)"),
+            pod("c", "x", (COMPLETION_INDEX, "0"), "x-0"),
+            pod("d", "x", (COMPLETION_INDEX, "0"), "x-1"),
         ];
         assert_eq!(found(&batch, "w", 2).as_deref(), Some("a"));
         assert_eq!(found(&batch, "w", 10).as_deref(), Some("b"));
@@ -198,8 +211,10 @@ mod tests {
         assert_eq!(names, ["w-2", "w-10", "x-0", "x-1"]);
         let spark = [pod("e2", "e", ("spark-exec-id", "2"), "e"), pod("e1", "e", ("spark-exec-id", "1"), "e")];
         assert_eq!(found(&spark, "e", 0).as_deref(), Some("e1"));
-        let ray =
-            [pod("rz", "train-7", (RAY_CLUSTER, "c"), "train-7"), pod("ra", "train-7", (RAY_CLUSTER, "c"), "train-7")];
+        let ray = [
+            pod("rz", "train-7", ("ray.io/cluster", "c"), "train-7"),
+            pod("ra", "train-7", ("ray.io/cluster", "c"), "train-7"),
+        ];
         assert_eq!(found(&ray, "train-7", 1).as_deref(), Some("rz"));
         assert_eq!(found(&ray, "train-7", 2), None);
         let made = |mut pod: Pod, at: &str| {
@@ -207,7 +222,7 @@ mod tests {
             pod
         };
         let [z, a] = ray.map(|pod| made(pod, "2026-01-01T00:00:00Z"));
-        let later = made(pod("rb", "train-7", (RAY_CLUSTER, "c"), "train-7"), "2026-01-01T00:01:00Z");
+        let later = made(pod("rb", "train-7", ("ray.io/cluster", "c"), "train-7"), "2026-01-01T00:01:00Z");
         let grown = [later, z, a];
         assert_eq!(
             [0, 1, 2].map(|n| found(&grown, "train-7", n).unwrap()),

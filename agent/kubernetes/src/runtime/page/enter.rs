@@ -10,17 +10,17 @@ use protocol::ids::AttemptId;
 use protocol::tunnel::{Service, Stream, Subresource, Target};
 use tokio_tungstenite::tungstenite::handshake::client::generate_key;
 
-use super::super::api_client::ApiClient;
-use super::super::labels::attempt_selector;
-use super::super::logs::pods_of_worker;
-use super::super::pods::{main_container, name_of, phase};
-use super::super::shared::Shared;
 use super::{LINGER, PodPort};
+use crate::kube::labels::attempt_selector;
+use crate::runtime::api_client::ApiClient;
+use crate::runtime::context::shared::Shared;
+use crate::runtime::logs::selection::pods_of_worker;
+use crate::runtime::objects::pods::{main_container, name_of, phase};
 
 /// The name of the only container in the coordinator's view of a member.
 const MAIN: &str = "main";
 
-pub(in super::super) async fn open(shared: &Shared, attempt: AttemptId, target: Target) -> Result<Page, PageError> {
+pub(crate) async fn open(shared: &Shared, attempt: AttemptId, target: Target) -> Result<Page, PageError> {
     let order = shared.records.get(attempt).and_then(|record| record.current_order()).ok_or(PageError::NoAttempt)?;
     let namespace = order.key.namespace.as_str();
     let opening = async {

@@ -2,6 +2,8 @@
 //! `kubectl port-forward` does.
 
 pub(super) mod enter;
+#[cfg(test)]
+pub(super) mod tests;
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -15,32 +17,30 @@ use kube::Api;
 use kube::api::Portforwarder;
 use protocol::control::AttemptState;
 use protocol::ids::{AttemptId, GroupName};
-use protocol::workload::{Framework, WorkloadSpec};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 
 use super::api_client::{ApiClient, RequestError};
-use super::pods::{group_of, is_terminating, name_of as name_of_pod, phase};
-use super::shared::Shared;
+use super::context::shared::Shared;
+use super::kinds;
+use super::kinds::hook::Dashboard;
+use super::objects::pods::{group_of, is_terminating, name_of as name_of_pod, phase};
 
-/// The port of the dashboard on Ray's head.
-const RAY_PORT: u16 = 8265;
-/// The default port of the UI on Spark's driver.
-const SPARK_PORT: u16 = 4040;
-/// The Spark property that sets another port.
-const SPARK_PORT_PROPERTY: &str = "spark.ui.port";
 /// How long a connection stays open after the client has closed its side. Port forwarding can't
 /// tell the pod about that. Browsers often close connections, while clients that still read
 /// afterwards are rare.
 const LINGER: Duration = Duration::from_secs(2);
 
 /// Connects to the page that a live attempt serves.
-pub(super) async fn open(shared: &Shared, attempt: AttemptId) -> Result<Page, PageError> {
+pub(crate) async fn open(shared: &Shared, attempt: AttemptId) -> Result<Page, PageError> {
     let state = shared.lock_attempts().get(&attempt).map(|handle| handle.state.borrow().clone());
     let state = state.filter(|state| !state.is_final()).ok_or(PageError::NoAttempt)?;
     let record = shared.records.get(attempt).ok_or(PageError::NoAttempt)?;
-    let token = record.isolation.and_then(|isolation| isolation.ray_token);
+    let launch = record.launch_context();
     let order = record.order.ok_or(PageError::NoAttempt)?;
-    let PageServer { name: whose, group, port } = server(&order.spec)?;
+    let framework = order.spec.framework_of_page().map_err(|error| PageError::Record(error.to_string()))?;
+    let whose = name_of(framework)?;
+    let dashboard = kinds::hook_for(&order.spec).dashboard(&order.spec, &launch);
+    let Dashboard { group, port, token } = dashboard.ok_or(PageError::NoPage(framework))?;
     let objects = shared.seen.objects(attempt);
     // Each revision of a RayService's head template has a group of its own.
     let renamed = GroupName::new(group)
@@ -62,29 +62,6 @@ pub(super) async fn open(shared: &Shared, attempt: AttemptId) -> Result<Page, Pa
         Ok(Err(error)) => Err(unreachable(error.to_string())),
         Err(_) => Err(unreachable(format!("the API server takes longer than {} s", REACH.as_secs()))),
     }
-}
-
-/// The server of a workload's page.
-#[derive(Debug, PartialEq, Eq)]
-struct PageServer {
-    /// The page's name, for people.
-    name: &'static str,
-    /// The group whose pod serves the page.
-    group: &'static str,
-    port: u16,
-}
-
-fn server(spec: &WorkloadSpec) -> Result<PageServer, PageError> {
-    let framework = spec.framework_of_page().map_err(|error| PageError::Record(error.to_string()))?;
-    let name = name_of(framework)?;
-    Ok(match framework {
-        Framework::Spark => PageServer { name, group: "driver", port: spark_port(spec).unwrap_or(SPARK_PORT) },
-        _ => PageServer { name, group: "head", port: RAY_PORT },
-    })
-}
-
-fn spark_port(spec: &WorkloadSpec) -> Option<u16> {
-    spec.spark_property(SPARK_PORT_PROPERTY)?.trim().parse().ok().filter(|port| *port != 0)
 }
 
 fn serves(pod: &Pod, group: &str) -> bool {
@@ -146,6 +123,3 @@ impl Drop for PodPort {
         self.forwarder.abort();
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -3,12 +3,13 @@
 #![allow(clippy::unwrap_used)]
 
 use k8s_openapi::ByteString;
+use protocol::workload::WorkloadSpec;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::super::labels::GROUP;
 use super::*;
+use crate::kube::labels::GROUP;
 use crate::kube::{Access, connect};
 
 /// The channels of the first port, for data and for its error.
@@ -145,18 +146,19 @@ async fn open_error_includes_api_server_message() {
 #[test]
 fn only_ray_and_spark_have_dashboards() {
     let spec = |spec: Value| serde_json::from_value::<WorkloadSpec>(spec).unwrap();
+    let server = |spec: &WorkloadSpec| kinds::hook_for(spec).dashboard(spec, &Default::default());
     let each = json!({"cpu": 1, "memory": "1Gi"});
     let group = json!({"name": "w", "count": 1, "cpu": 1, "memory": "1Gi"});
     let ray = spec(json!({"ray": {"entrypoint": "true", "head": each, "workers": [group]}}));
-    assert_eq!(server(&ray).unwrap(), PageServer { name: "Ray's dashboard", group: "head", port: 8265 });
+    assert_eq!(server(&ray).unwrap(), Dashboard { group: "head", port: 8265, token: None });
     let spark =
         |conf: Value| spec(json!({"spark": {"main": "a.py", "conf": conf, "driver": each, "executors": group}}));
-    let default = PageServer { name: "Spark's UI", group: "driver", port: 4040 };
+    let default = Dashboard { group: "driver", port: 4040, token: None };
     assert_eq!(server(&spark(json!({}))).unwrap(), default);
     assert_eq!(server(&spark(json!({"spark.ui.port": "4321"}))).unwrap().port, 4321);
     assert_eq!(server(&spark(json!({"spark.ui.port": "0"}))).unwrap().port, 4040);
     let batch = spec(json!({"batch": {"command": ["true"], "groups": [group]}}));
-    assert!(matches!(server(&batch), Err(PageError::NoPage(Framework::Batch))));
+    assert_eq!(server(&batch), None);
 }
 
 #[test]

@@ -15,7 +15,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// A record in its stored form.
 #[derive(Debug, Clone, PartialEq)]
-pub(in crate::runtime) enum StoredRecord {
+pub(crate) enum StoredRecord {
     /// Numbered fields inside an outline.
     Outlined(ByteString),
     /// JSON, as version 0.1.0 wrote it.
@@ -48,7 +48,7 @@ protocol::stored! {
 
 /// An attempt whose record this version can't read.
 #[derive(Debug, Clone, PartialEq)]
-pub(in crate::runtime) struct UnreadableRecord {
+pub(crate) struct UnreadableRecord {
     /// The version that can read the record, and why this one can't. It is reported as what the
     /// attempt waits for.
     pub waits_for: String,
@@ -62,12 +62,12 @@ pub(in crate::runtime) struct UnreadableRecord {
 
 impl UnreadableRecord {
     /// Describes a record that has no readable outline.
-    pub(in crate::runtime) fn without_outline(cause: &str) -> Self {
+    pub(crate) fn without_outline(cause: &str) -> Self {
         let waits_for = format!("a newer agent: this one ({VERSION}) can't read its record, and lets it run ({cause})");
         Self { waits_for, workload: None, outline: Outline::default(), guard_key: None }
     }
 
-    fn of_outline(outline: RecordOutline, cause: &CodecError) -> Self {
+    fn from_outline(outline: RecordOutline, cause: &CodecError) -> Self {
         let RecordOutline { version, workload, number, guard_key, fence, .. } = outline;
         let cause = match cause {
             CodecError::Newer { cause, .. } => cause.clone(),
@@ -82,7 +82,7 @@ impl UnreadableRecord {
 
 impl StoredRecord {
     /// Encodes a record.
-    pub(in crate::runtime) fn of(record: &AttemptRecord) -> Self {
+    pub(crate) fn from_record(record: &AttemptRecord) -> Self {
         let outline = RecordOutline {
             version: VERSION.to_owned(),
             workload: record.order.as_ref().map(|order| order.key.clone()),
@@ -95,19 +95,19 @@ impl StoredRecord {
     }
 
     /// Decodes the record.
-    pub(in crate::runtime) fn decode(&self) -> Result<AttemptRecord, UnreadableRecord> {
+    pub(crate) fn decode(&self) -> Result<AttemptRecord, UnreadableRecord> {
         let unreadable = |cause: String| UnreadableRecord::without_outline(&cause);
         match self {
             StoredRecord::Json(text) => serde_json::from_str(text).map_err(|cause| unreadable(cause.to_string())),
             StoredRecord::Outlined(ByteString(bytes)) => {
                 let outline: RecordOutline = decode_record(bytes).map_err(|cause| unreadable(cause.to_string()))?;
-                decode_record(&outline.record).map_err(|cause| UnreadableRecord::of_outline(outline, &cause))
+                decode_record(&outline.record).map_err(|cause| UnreadableRecord::from_outline(outline, &cause))
             }
         }
     }
 
     /// Returns the length in bytes.
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         match self {
             StoredRecord::Outlined(ByteString(bytes)) => bytes.len(),
             StoredRecord::Json(text) => text.len(),

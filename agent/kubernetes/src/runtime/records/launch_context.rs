@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 /// Facts about the cluster as the attempt was launched, and what was chosen then.
 #[derive(Debug, Clone, Default)]
-pub(in crate::runtime) struct LaunchContext {
+pub(crate) struct LaunchContext {
     /// The submitter of a Spark application.
     pub spark_by: SparkSubmitter,
     /// Devices of groups that don't use the device plugin's whole GPUs.

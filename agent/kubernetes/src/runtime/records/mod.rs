@@ -5,6 +5,7 @@
 //! [`store`] keeps the records in the API server, and [`encoding`] defines their stored form.
 
 pub(super) mod encoding;
+pub(super) mod found;
 pub(super) mod launch_context;
 mod record_map;
 mod restored;
@@ -14,21 +15,21 @@ pub(super) mod store;
 use agent_cluster::{Assignment, KnownAttempt, KnownLaunch, MemberAssignment, Outline};
 use agent_runtime::Devices;
 use agent_runtime::members::members;
-use launch_context::{GangDevices, GangNodes, Isolation, LaunchContext, SparkSubmitter};
 use protocol::control::{AttemptState, LaunchOrder};
 use protocol::ids::{AttemptId, CommandNumber};
 use serde::Deserialize;
-use size::AttemptSize;
 
-use super::departed::DepartedPod;
-use super::gang::Gang;
+use self::launch_context::{GangDevices, GangNodes, Isolation, LaunchContext, SparkSubmitter};
+use self::size::AttemptSize;
+use super::objects::departed::DepartedPod;
 use super::run_policy::ledger::JobLedger;
+use super::run_policy::rules::{JobRules, Retrier};
 
 /// The record of an attempt. Its JSON form, and that of the types in it, is only read: version
 /// 0.1.0 wrote it.
 #[derive(Debug, Clone, PartialEq, Deserialize, ::record::Record)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct AttemptRecord {
+pub(crate) struct AttemptRecord {
     /// The attempt.
     pub attempt: AttemptId,
     /// The order as the attempt was launched. `None` if the attempt was stopped before its order
@@ -82,7 +83,7 @@ pub(super) struct AttemptRecord {
 
 impl AttemptRecord {
     /// Creates the record of an attempt that is about to be launched.
-    pub(super) fn of(launch: &Launch, context: &LaunchContext) -> Self {
+    pub(crate) fn for_launch(launch: &Launch, context: &LaunchContext) -> Self {
         let Launch { number, order, devices } = launch;
         let LaunchContext { spark_by, gang_devices, gang_nodes, guard_key, isolation, follows_plan, object_name } =
             context.clone();
@@ -106,11 +107,15 @@ impl AttemptRecord {
     }
 
     /// Creates the record of an attempt that ended without being launched.
-    pub(super) fn without_order(attempt: AttemptId, outcome: &Outcome) -> Self {
-        let (number, devices, outcome) = (CommandNumber(0), Devices::default(), Some(outcome.clone()));
+    pub(crate) fn without_order(attempt: AttemptId, outcome: &Outcome) -> Self {
+        let number = CommandNumber(0);
+        let devices = Devices::default();
+        let outcome = Some(outcome.clone());
         let LaunchContext { spark_by, gang_devices, gang_nodes, guard_key, isolation, follows_plan, object_name } =
             LaunchContext::default();
-        let (order, size, departed) = (None, None, vec![]);
+        let order = None;
+        let size = None;
+        let departed = vec![];
         Self {
             attempt,
             order,
@@ -131,7 +136,7 @@ impl AttemptRecord {
     }
 
     /// Returns the context in which the attempt was launched.
-    pub(super) fn launch_context(&self) -> LaunchContext {
+    pub(crate) fn launch_context(&self) -> LaunchContext {
         LaunchContext {
             spark_by: self.spark_by,
             gang_devices: self.gang_devices.clone(),
@@ -144,19 +149,19 @@ impl AttemptRecord {
     }
 
     /// Returns the highest number of a command that the record includes.
-    pub(super) fn last_command(&self) -> CommandNumber {
+    pub(crate) fn last_command(&self) -> CommandNumber {
         self.size.as_ref().map_or(self.number, |size| size.number.max(self.number))
     }
 
     /// Returns the order with the current members.
-    pub(super) fn current_order(&self) -> Option<LaunchOrder> {
+    pub(crate) fn current_order(&self) -> Option<LaunchOrder> {
         let order = self.order.as_ref()?;
         Some(self.size.as_ref().map_or_else(|| order.clone(), |size| size.applied_to(order)))
     }
 
     /// Returns how the attempt was launched and its current members, for the agent's capacity
     /// table.
-    pub(super) fn known(&self) -> KnownAttempt {
+    pub(crate) fn known(&self) -> KnownAttempt {
         let launch = self.order.as_ref().map(|order| {
             if let Some(size) = &self.size {
                 let (assignment, sized) = size.known(order);
@@ -171,8 +176,12 @@ impl AttemptRecord {
             });
             let assignment = Assignment { members: members.collect() };
             // Other Jobs report only once the cause of their end is settled.
-            let ledger = self.job.as_deref().filter(|_| Gang::of(order).independent_job().is_some());
-            let job = ledger.map(JobLedger::interim_update);
+            let is_independent =
+                || JobRules::for_order(order).is_some_and(|rules| rules.retrier == Retrier::Controller);
+            let job = match &self.job {
+                Some(ledger) if is_independent() => Some(ledger.interim_update()),
+                _ => None,
+            };
             KnownLaunch { number: self.number, order: order.clone(), assignment, sized: None, job }
         });
         KnownAttempt { attempt: self.attempt, launch, outline: Outline::default() }
@@ -181,7 +190,7 @@ impl AttemptRecord {
 
 /// A launch command.
 #[derive(Debug, Clone)]
-pub(super) struct Launch {
+pub(crate) struct Launch {
     /// The command's number.
     pub number: CommandNumber,
     /// The order.
@@ -193,7 +202,7 @@ pub(super) struct Launch {
 /// How an attempt ended.
 #[derive(Debug, Clone, PartialEq, Deserialize, ::record::Record)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Outcome {
+pub(crate) struct Outcome {
     /// The final state, which is reported once all objects are gone.
     pub state: AttemptState,
     /// True if objects may still appear because a create request got no response.

@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use k8s_openapi::api::core::v1::ConfigMap;
 use protocol::ids::AttemptId;
 
-use super::super::api_client::RequestError;
 use super::AttemptRecord;
 use super::encoding::StoredRecord;
+use crate::runtime::api_client::RequestError;
 
 /// The highest number of records in a config map. Each change of a record writes all of them.
 const MAX_RECORDS: usize = 32;
@@ -17,7 +17,7 @@ const MAX_RECORDS: usize = 32;
 const MAX_SHARED_BYTES: usize = 64 * 1024;
 
 /// A config map with records.
-pub(super) struct RecordMap {
+pub(crate) struct RecordMap {
     pub name: String,
     content: Mutex<MapContent>,
     /// Held while the config map is being written.
@@ -26,7 +26,7 @@ pub(super) struct RecordMap {
 
 /// The records in a config map, and which of their changes are stored.
 #[derive(Default)]
-pub(super) struct MapContent {
+pub(crate) struct MapContent {
     /// By attempt. Keys and records that can't be read are kept as they were found.
     pub records: BTreeMap<String, StoredRecord>,
     /// The number of changes.
@@ -42,36 +42,36 @@ pub(super) struct MapContent {
 
 impl MapContent {
     /// Returns the record of an attempt, if this version can read it.
-    pub(super) fn get(&self, attempt: AttemptId) -> Option<AttemptRecord> {
+    pub(crate) fn get(&self, attempt: AttemptId) -> Option<AttemptRecord> {
         self.records.get(&attempt.to_string())?.decode().ok()
     }
 
-    pub(super) fn is_unreadable(&self, attempt: AttemptId) -> bool {
+    pub(crate) fn is_unreadable(&self, attempt: AttemptId) -> bool {
         self.records.get(&attempt.to_string()).is_some_and(|record| record.decode().is_err())
     }
 
-    pub(super) fn put(&mut self, attempt: AttemptId, record: StoredRecord) {
+    pub(crate) fn put(&mut self, attempt: AttemptId, record: StoredRecord) {
         self.records.insert(attempt.to_string(), record);
         self.changes += 1;
     }
 
-    pub(super) fn remove(&mut self, attempt: AttemptId) {
+    pub(crate) fn remove(&mut self, attempt: AttemptId) {
         self.changes += u64::from(self.records.remove(&attempt.to_string()).is_some());
     }
 
     /// Returns whether another record of this size fits.
-    pub(super) fn has_space(&self, bytes: usize) -> bool {
+    pub(crate) fn has_space(&self, bytes: usize) -> bool {
         let used: usize = self.records.values().map(StoredRecord::len).sum();
         self.records.len() < MAX_RECORDS && used + bytes <= MAX_SHARED_BYTES
     }
 }
 
 impl RecordMap {
-    pub(super) fn new(name: String, content: MapContent) -> Arc<Self> {
+    pub(crate) fn new(name: String, content: MapContent) -> Arc<Self> {
         Arc::new(Self { name, content: Mutex::new(content), writing: tokio::sync::Mutex::default() })
     }
 
-    pub(super) fn lock(&self) -> MutexGuard<'_, MapContent> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, MapContent> {
         self.content.lock().expect("no holder of this lock panics")
     }
 }

@@ -5,14 +5,14 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{DeleteParams, Preconditions};
 use protocol::ids::AttemptId;
 
-use super::super::api_client::RequestError;
 use super::store::RecordStore;
+use crate::runtime::api_client::RequestError;
 
 impl RecordStore {
     /// Removes the records of an attempt that this agent does not have, but the API server has.
     /// Returns false if another agent may have written them: objects of such attempts must never be
     /// deleted as orphans.
-    pub(in crate::runtime) async fn remove_restored(&self, attempt: AttemptId) -> Result<bool, RequestError> {
+    pub(crate) async fn remove_restored(&self, attempt: AttemptId) -> Result<bool, RequestError> {
         let may_be_its = |key: &str| key.parse().map_or(true, |of: AttemptId| of == attempt);
         let mut maps = self.list().await?;
         maps.retain(|map| keys(map).any(may_be_its));
@@ -34,7 +34,8 @@ impl RecordStore {
             return self.store(&known).await;
         }
         tracing::warn!(config_map = name, "records of ended attempts are back, as after a restore of the API server");
-        let (uid, resource_version) = (map.metadata.uid, map.metadata.resource_version);
+        let uid = map.metadata.uid;
+        let resource_version = map.metadata.resource_version;
         let parameters = DeleteParams::default().preconditions(Preconditions { uid, resource_version });
         self.delete_map(self.api.permit().await, &name, &parameters).await
     }
@@ -46,6 +47,7 @@ fn has_unknown_keys(map: &ConfigMap) -> bool {
 
 /// Returns the keys of the records in a config map.
 fn keys(map: &ConfigMap) -> impl Iterator<Item = &str> {
-    let (binary, json) = (map.binary_data.iter().flatten(), map.data.iter().flatten());
+    let binary = map.binary_data.iter().flatten();
+    let json = map.data.iter().flatten();
     binary.map(|(key, _)| key.as_str()).chain(json.map(|(key, _)| key.as_str()))
 }

@@ -14,14 +14,14 @@ use protocol::ids::{CommandNumber, GroupName, NodeName};
 use protocol::workload::is_fixed;
 use serde::Deserialize;
 
-use super::super::pod_wait::is_stuck;
-use super::super::pods::{destination, group_of, is_terminating, is_up, name_of, node_of};
+use crate::runtime::objects::pod_wait::is_stuck;
+use crate::runtime::objects::pods::{destination, group_of, is_terminating, is_up, name_of, node_of};
 
 /// The size of an attempt, as it is recorded.
 #[derive(Debug, Clone, PartialEq, Deserialize, ::record::Record)]
 #[serde(rename_all = "camelCase")]
 #[n(name = "Size")]
-pub(in crate::runtime) struct AttemptSize {
+pub(crate) struct AttemptSize {
     /// The number of the command that ordered this size.
     pub number: CommandNumber,
     /// The grace period of deleted pods, in ms.
@@ -39,7 +39,7 @@ pub(in crate::runtime) struct AttemptSize {
 
 /// The wanted state of a group of workers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(in crate::runtime) struct WorkerTarget {
+pub(crate) struct WorkerTarget {
     /// The number of pods.
     pub replicas: u32,
     /// Existing pods that are to be deleted.
@@ -50,7 +50,7 @@ pub(in crate::runtime) struct WorkerTarget {
 
 /// A pod that a group waits for and that may never start. It keeps its name while the wait lasts.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::runtime) struct WorkerWait {
+pub(crate) struct WorkerWait {
     /// The group.
     pub group: GroupName,
     /// The pod's name, or a number if the pod does not exist.
@@ -60,7 +60,7 @@ pub(in crate::runtime) struct WorkerWait {
 impl AttemptSize {
     /// Returns the size after an order. Members that were given up before stay missing: who gave
     /// the order may not have known.
-    pub(in crate::runtime) fn after_order(order: AttemptSize, before: Option<&AttemptSize>) -> AttemptSize {
+    pub(crate) fn after_order(order: AttemptSize, before: Option<&AttemptSize>) -> AttemptSize {
         let is_given_up = |member: &MemberAssignment| {
             before.is_some_and(|before| before.missing.iter().any(|missing| is_same(missing, member)))
         };
@@ -75,7 +75,7 @@ impl AttemptSize {
 
     /// Returns the size for the agent's capacity table. It includes missing members, which are
     /// reported as gone again.
-    pub(in crate::runtime) fn known(&self, order: &LaunchOrder) -> (Assignment, KnownSize) {
+    pub(crate) fn known(&self, order: &LaunchOrder) -> (Assignment, KnownSize) {
         let mut members = [&self.members[..], &self.missing].concat();
         members.sort_by_key(|m| (order.placement.iter().position(|placement| placement.group == m.group), m.rank));
         let AttemptSize { number, grace_ms, leaving, next, .. } = self.clone();
@@ -83,7 +83,7 @@ impl AttemptSize {
     }
 
     /// Returns the order with the members of this size.
-    pub(in crate::runtime) fn applied_to(&self, order: &LaunchOrder) -> LaunchOrder {
+    pub(crate) fn applied_to(&self, order: &LaunchOrder) -> LaunchOrder {
         let members = self.members.clone();
         LaunchOrder { placement: Assignment { members }.placement(order), ..order.clone() }
     }
@@ -98,7 +98,7 @@ impl AttemptSize {
 
     /// Returns the wanted state of each group of workers. `named` are the pods that the
     /// `RayCluster` already names for deletion.
-    pub(in crate::runtime) fn targets(
+    pub(crate) fn targets(
         &self,
         pods: &BTreeMap<String, Pod>,
         named: &BTreeSet<String>,
@@ -128,10 +128,7 @@ impl AttemptSize {
 
     /// Returns the leaving members that are gone although these pods still have to go. Each pod accounts for the
     /// latest leaving member on its node. If there is none, it may be that of any member.
-    pub(in crate::runtime) fn departed<'p>(
-        &self,
-        remaining: impl IntoIterator<Item = &'p Pod>,
-    ) -> Vec<MemberAssignment> {
+    pub(crate) fn departed<'p>(&self, remaining: impl IntoIterator<Item = &'p Pod>) -> Vec<MemberAssignment> {
         let mut departed = self.leaving.clone();
         for pod in remaining {
             let is_its_own = |member: &MemberAssignment| {
@@ -145,7 +142,7 @@ impl AttemptSize {
 
     /// Returns the pods that may never start: those without a node or an image, and those that
     /// nobody creates.
-    pub(in crate::runtime) fn waits(&self, pods: &BTreeMap<String, Pod>) -> BTreeSet<WorkerWait> {
+    pub(crate) fn waits(&self, pods: &BTreeMap<String, Pod>) -> BTreeSet<WorkerWait> {
         let mut waits = BTreeSet::new();
         for group in self.worker_groups() {
             let of_group: Vec<&Pod> = pods.values().filter(|pod| group_of(pod) == Some(group.as_str())).collect();
@@ -159,7 +156,7 @@ impl AttemptSize {
 
     /// Gives up `count` members of a group, but never so many that fewer than `launched` remain.
     /// Returns how many were given up.
-    pub(in crate::runtime) fn give_up(
+    pub(crate) fn give_up(
         &mut self,
         group: &GroupName,
         count: usize,

@@ -19,16 +19,16 @@ use kube::api::DeleteParams;
 use protocol::control::LaunchOrder;
 use protocol::ids::{AttemptId, ClusterName};
 
-use super::super::api_client::request_limit::RequestPermit;
-use super::super::api_client::writes::Written;
-use super::super::api_client::{ApiClient, ErrorKind, RequestError};
-use super::super::departed::DepartedPod;
-use super::super::labels::{CLUSTER, MANAGED_BY, MANAGER};
-use super::super::run_policy::ledger::JobLedger;
 use super::encoding::{StoredRecord, UnreadableRecord};
 use super::record_map::{MapContent, RecordMap, records_of};
 use super::size::AttemptSize;
 use super::{AttemptRecord, Outcome};
+use crate::kube::labels::{CLUSTER, MANAGED_BY, MANAGER};
+use crate::runtime::api_client::request_limit::RequestPermit;
+use crate::runtime::api_client::writes::Written;
+use crate::runtime::api_client::{ApiClient, ErrorKind, RequestError};
+use crate::runtime::objects::departed::DepartedPod;
+use crate::runtime::run_policy::ledger::JobLedger;
 
 /// The label of config maps with records. Its value is the number of the leadership term in which
 /// the config map was created. Records don't have the labels of attempts' objects, because they
@@ -38,8 +38,8 @@ const RECORDS: &str = "tidewater.dev/record";
 const MAX_TRIES: usize = 4;
 
 /// The records of one cluster's attempts.
-pub(in crate::runtime) struct RecordStore {
-    pub(super) api: ApiClient,
+pub(crate) struct RecordStore {
+    pub(crate) api: ApiClient,
     config_maps: Api<ConfigMap>,
     cluster: ClusterName,
     /// A random part of the names of config maps, so that no other runtime creates the same ones.
@@ -64,7 +64,7 @@ struct Index {
 
 /// The records that earlier agents wrote.
 #[derive(Default)]
-pub(in crate::runtime) struct LoadedRecords {
+pub(crate) struct LoadedRecords {
     /// Records that this version can read.
     pub records: Vec<AttemptRecord>,
     /// Attempts whose records this version can't read.
@@ -75,10 +75,11 @@ pub(in crate::runtime) struct LoadedRecords {
 }
 
 impl RecordStore {
-    pub(in crate::runtime) fn new(api: ApiClient, namespace: &str, cluster: ClusterName) -> Self {
+    pub(crate) fn new(api: ApiClient, namespace: &str, cluster: ClusterName) -> Self {
         let config_maps = Api::namespaced(api.client(), namespace);
         let instance = uuid::Uuid::new_v4().simple().to_string();
-        let (index, creating) = (Mutex::default(), tokio::sync::Mutex::default());
+        let index = Mutex::default();
+        let creating = tokio::sync::Mutex::default();
         Self { api, config_maps, cluster, instance, index, creating }
     }
 
@@ -91,23 +92,23 @@ impl RecordStore {
     }
 
     /// Returns the config map of this name, if it has records in memory.
-    pub(super) fn map_named(&self, name: &str) -> Option<Arc<RecordMap>> {
+    pub(crate) fn map_named(&self, name: &str) -> Option<Arc<RecordMap>> {
         self.lock().by_attempt.values().find(|map| map.name == name).cloned()
     }
 
     /// Returns whether this agent has created or loaded a config map, which it may have deleted since.
-    pub(super) fn has_known(&self, map: &ConfigMap) -> bool {
+    pub(crate) fn has_known(&self, map: &ConfigMap) -> bool {
         let name = map.metadata.name.as_deref().unwrap_or_default();
         name.contains(&self.instance) || self.lock().loaded.contains(name)
     }
 
-    pub(super) async fn list(&self) -> Result<Vec<ConfigMap>, RequestError> {
+    pub(crate) async fn list(&self) -> Result<Vec<ConfigMap>, RequestError> {
         let labels = format!("{MANAGED_BY}={MANAGER},{CLUSTER}={},{RECORDS}", self.cluster);
         Ok(self.api.pages(&self.config_maps, &labels).await?.0)
     }
 
     /// Counts the records of each other cluster in this namespace.
-    pub(in crate::runtime) async fn of_other_clusters(&self) -> Result<BTreeMap<String, usize>, RequestError> {
+    pub(crate) async fn count_other_clusters(&self) -> Result<BTreeMap<String, usize>, RequestError> {
         let labels = format!("{MANAGED_BY}={MANAGER},{CLUSTER}!={},{RECORDS}", self.cluster);
         let mut records = BTreeMap::new();
         for map in self.api.pages(&self.config_maps, &labels).await?.0 {
@@ -119,7 +120,7 @@ impl RecordStore {
 
     /// Loads the records that earlier agents wrote. Must be called before anything else, once this
     /// agent leads.
-    pub(in crate::runtime) async fn load(&self, leading_term: u32) -> Result<LoadedRecords, RequestError> {
+    pub(crate) async fn load(&self, leading_term: u32) -> Result<LoadedRecords, RequestError> {
         let mut maps = self.list().await?;
         // An attempt may have two records if an earlier leader's create request got no response and
         // was carried out after the next leader had loaded the records. The later leader's counts,
@@ -129,7 +130,8 @@ impl RecordStore {
         });
         let mut by_attempt: BTreeMap<AttemptId, (Result<AttemptRecord, UnreadableRecord>, Arc<RecordMap>)> =
             BTreeMap::new();
-        let (mut record_maps, mut loaded) = (vec![], LoadedRecords::default());
+        let mut record_maps = vec![];
+        let mut loaded = LoadedRecords::default();
         for map in maps {
             let name = map.metadata.name.clone().unwrap_or_default();
             let version = map.metadata.resource_version.clone();
@@ -181,18 +183,18 @@ impl RecordStore {
     }
 
     /// Returns the attempts with a record in memory.
-    pub(in crate::runtime) fn attempts(&self) -> Vec<AttemptId> {
+    pub(crate) fn attempts(&self) -> Vec<AttemptId> {
         self.lock().by_attempt.keys().copied().collect()
     }
 
     /// Returns the record of an attempt, if it has one that this version can read.
-    pub(in crate::runtime) fn get(&self, attempt: AttemptId) -> Option<AttemptRecord> {
+    pub(crate) fn get(&self, attempt: AttemptId) -> Option<AttemptRecord> {
         self.map_of(attempt)?.lock().get(attempt)
     }
 
     /// Creates the record of an attempt. Call it again after an error: if the attempt has a record
     /// in memory, that one is stored.
-    pub(in crate::runtime) async fn create(&self, record: &AttemptRecord) -> Result<(), RequestError> {
+    pub(crate) async fn create(&self, record: &AttemptRecord) -> Result<(), RequestError> {
         let stored = self.store(&self.add(record)).await;
         if let Err(error) = &stored
             && let ErrorKind::Permanent(_) = error.kind()
@@ -211,7 +213,7 @@ impl RecordStore {
         if let Some(map) = index.by_attempt.get(&record.attempt) {
             return map.clone();
         }
-        let stored = StoredRecord::of(record);
+        let stored = StoredRecord::from_record(record);
         let open = index.open.take().filter(|open| open.lock().has_space(stored.len()));
         let map = open.unwrap_or_else(|| {
             index.created += 1;
@@ -236,7 +238,7 @@ impl RecordStore {
             let mut content = map.lock();
             let Some(mut record) = content.get(attempt) else { return Ok(None) };
             if change(&mut record) {
-                content.put(attempt, StoredRecord::of(&record));
+                content.put(attempt, StoredRecord::from_record(&record));
             }
             record
         };
@@ -246,14 +248,14 @@ impl RecordStore {
     }
 
     /// Records another name for an attempt's object, before that is created.
-    pub(in crate::runtime) async fn rename(&self, attempt: AttemptId, name: &str) -> Result<(), RequestError> {
+    pub(crate) async fn rename(&self, attempt: AttemptId, name: &str) -> Result<(), RequestError> {
         let change = |record: &mut AttemptRecord| record.object_name.replace(name.to_owned()).as_deref() != Some(name);
         self.change(attempt, change).await.map(drop)
     }
 
     /// Changes the size of an attempt. `resize` gets the current size and returns the new one.
     /// Returns the new record, or `None` if the attempt is ending.
-    pub(in crate::runtime) async fn resize(
+    pub(crate) async fn resize(
         &self,
         attempt: AttemptId,
         resize: impl Fn(Option<&AttemptSize>) -> AttemptSize,
@@ -271,7 +273,7 @@ impl RecordStore {
     }
 
     /// Gives a serving attempt a new order and its size. Returns false if the attempt is ending.
-    pub(in crate::runtime) async fn reorder(
+    pub(crate) async fn reorder(
         &self,
         attempt: AttemptId,
         order: &LaunchOrder,
@@ -291,11 +293,7 @@ impl RecordStore {
 
     /// Records the outcome of an attempt, with a new record if it has none. Returns the recorded
     /// outcome: the first one counts.
-    pub(in crate::runtime) async fn conclude(
-        &self,
-        attempt: AttemptId,
-        outcome: &Outcome,
-    ) -> Result<Outcome, RequestError> {
+    pub(crate) async fn conclude(&self, attempt: AttemptId, outcome: &Outcome) -> Result<Outcome, RequestError> {
         let change = |record: &mut AttemptRecord| {
             let is_first = record.outcome.is_none();
             record.outcome.get_or_insert_with(|| outcome.clone());
@@ -308,7 +306,7 @@ impl RecordStore {
     }
 
     /// Replaces the outcome of an attempt, if that is provisional.
-    pub(in crate::runtime) async fn revise(&self, attempt: AttemptId, outcome: &Outcome) -> Result<(), RequestError> {
+    pub(crate) async fn revise(&self, attempt: AttemptId, outcome: &Outcome) -> Result<(), RequestError> {
         let change = |record: &mut AttemptRecord| {
             let provisional = record.outcome.as_mut().filter(|recorded| recorded.is_provisional);
             provisional.map(|recorded| *recorded = outcome.clone()).is_some()
@@ -317,11 +315,7 @@ impl RecordStore {
     }
 
     /// Records which pods of an attempt may still run although their objects are gone.
-    pub(in crate::runtime) async fn note_departed(
-        &self,
-        attempt: AttemptId,
-        departed: &[DepartedPod],
-    ) -> Result<(), RequestError> {
+    pub(crate) async fn note_departed(&self, attempt: AttemptId, departed: &[DepartedPod]) -> Result<(), RequestError> {
         let change = |record: &mut AttemptRecord| {
             let changes = record.departed != departed;
             record.departed = departed.to_vec();
@@ -331,18 +325,14 @@ impl RecordStore {
     }
 
     /// Records the progress of an attempt's Job.
-    pub(in crate::runtime) async fn note_job(
-        &self,
-        attempt: AttemptId,
-        ledger: &JobLedger,
-    ) -> Result<(), RequestError> {
+    pub(crate) async fn note_job(&self, attempt: AttemptId, ledger: &JobLedger) -> Result<(), RequestError> {
         let change =
             |record: &mut AttemptRecord| record.job.replace(Box::new(ledger.clone())).as_deref() != Some(ledger);
         self.change(attempt, change).await.map(drop)
     }
 
     /// Deletes the record of an attempt, unless this version can't read it.
-    pub(in crate::runtime) async fn delete(&self, attempt: AttemptId) -> Result<(), RequestError> {
+    pub(crate) async fn delete(&self, attempt: AttemptId) -> Result<(), RequestError> {
         let Some(map) = self.map_of(attempt) else { return Ok(()) };
         {
             let mut content = map.lock();
@@ -358,7 +348,7 @@ impl RecordStore {
 
     /// Returns once the API server has all changes that were made before the call. Can be cancelled
     /// and called again.
-    pub(super) async fn store(&self, map: &Arc<RecordMap>) -> Result<(), RequestError> {
+    pub(crate) async fn store(&self, map: &Arc<RecordMap>) -> Result<(), RequestError> {
         let (wanted, failures, is_new) = {
             let content = map.lock();
             (content.changes, content.failures, content.version.is_none())
@@ -432,7 +422,7 @@ impl RecordStore {
     }
 
     /// Deletes a config map, if it exists.
-    pub(super) async fn delete_map(
+    pub(crate) async fn delete_map(
         &self,
         permit: RequestPermit,
         name: &str,

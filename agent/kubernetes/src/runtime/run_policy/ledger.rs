@@ -9,9 +9,9 @@ use protocol::errors::FailureClass;
 use protocol::progress::{JobProgress, JobVerdict};
 use protocol::workload::IndexSet;
 
-use super::super::failure::{failed, message_of, of_disruption};
-use super::super::pods::{completion_index, containers, has_failed, is_terminating, phase};
 use super::rules::{Action, JobRules, Retrier};
+use crate::runtime::objects::failure::{disruption_failure, failed, message_of};
+use crate::runtime::objects::pods::{completion_index, containers, has_failed, is_terminating, phase};
 
 /// The most entries of each list in a record, so that 32 records always fit in their config map.
 const MAX_RECORDED: usize = 500;
@@ -45,8 +45,8 @@ impl JobLedger {
 
     /// Applies `podFailurePolicy` to an attempt that ends with its first failed pod. Later failures are usually the
     /// result of that one, so they don't count.
-    pub(crate) fn of_first_failure(rules: &JobRules, pods: &[&Pod]) -> Self {
-        let disrupted = pods.iter().filter(|pod| of_disruption(pod).is_some());
+    pub(crate) fn after_first_failure(rules: &JobRules, pods: &[&Pod]) -> Self {
+        let disrupted = pods.iter().filter(|pod| disruption_failure(pod).is_some());
         let on_disruption = disrupted.filter_map(|pod| rules.action_for(pod)).find(|action| *action != Action::Ignore);
         let failed = pods.iter().filter(|pod| has_failed(pod) && !is_terminating(pod));
         // Times have whole seconds. Within one, a failure that the author expected is the likelier cause.
@@ -65,14 +65,14 @@ impl JobLedger {
 
     /// Returns the ledger of ranks that had met their `successPolicy` when the first one failed. Workers often crash
     /// once their leader has left. If the controller sees both at once, the attempt's `backoffLimit: 0` wins.
-    pub(crate) fn of_earlier_success(rules: &JobRules, pods: &[&Pod]) -> Option<Self> {
+    pub(crate) fn after_earlier_success(rules: &JobRules, pods: &[&Pod]) -> Option<Self> {
         let (succeeded, others): (Vec<&Pod>, Vec<&Pod>) =
             pods.iter().copied().partition(|pod| phase(pod) == "Succeeded");
         let first_failure = others.into_iter().map(failed_at).min()?;
         let earlier = succeeded.into_iter().filter(|pod| !is_terminating(pod) && succeeded_at(pod) <= first_failure);
         let completed_indexes: IndexSet =
             earlier.filter_map(|pod| u32::try_from(completion_index(pod)?).ok()).collect();
-        let is_fatal = Self::of_first_failure(rules, pods).progress.verdict == Some(JobVerdict::PodFailurePolicy);
+        let is_fatal = Self::after_first_failure(rules, pods).progress.verdict == Some(JobVerdict::PodFailurePolicy);
         if is_fatal || !rules.is_success(&completed_indexes) {
             return None;
         }

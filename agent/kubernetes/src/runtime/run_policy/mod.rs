@@ -5,4 +5,3 @@ pub(super) mod rules;
 pub(super) mod slots;
 pub(super) mod status;
 pub(super) mod tally;
-pub(super) mod waits;

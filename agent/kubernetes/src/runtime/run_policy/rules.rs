@@ -4,11 +4,11 @@ use k8s_openapi::api::batch::v1::PodFailurePolicyRule;
 use k8s_openapi::api::core::v1::Pod;
 use protocol::control::LaunchOrder;
 use protocol::placement::all_members;
-use protocol::workload::{IndexSet, Restart, SuccessRule};
+use protocol::workload::{Framework, IndexSet, Restart, SuccessRule, WorkloadSpec};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::super::pods::{conditions, containers};
+use crate::runtime::objects::pods::{conditions, containers};
 
 /// The component that retries a failed pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,8 +50,13 @@ pub(crate) struct JobRules {
 
 impl JobRules {
     /// Reads the rules of an order whose Job has this `spec`. Returns `None` if its workload has no policy.
-    pub(crate) fn of(order: &LaunchOrder, spec: &Value) -> Option<Self> {
+    pub(crate) fn for_order(order: &LaunchOrder) -> Option<Self> {
+        if !runs_as_jobs(&order.spec) {
+            return None;
+        }
         let policy = order.spec.run_policy()?;
+        let job = order.spec.manifest.as_ref()?.object();
+        let spec = &job["spec"];
         let is_task = order.task.as_ref().is_some_and(|task| task.is_job_index);
         let is_independent = policy.restart == Restart::Independent && !is_task;
         let earlier = order.progress.as_deref().filter(|_| is_independent);
@@ -137,4 +142,9 @@ fn matches(rule: &PodFailurePolicyRule, pod: &Pod) -> bool {
         .filter(|container| wanted.container_name.as_ref().is_none_or(|name| *name == container.name))
         .filter_map(|container| Some(container.state.as_ref()?.terminated.as_ref()?.exit_code))
         .any(|code| code != 0 && wanted.values.contains(&code) == (wanted.operator == "In"))
+}
+
+/// Returns true if the agent creates Kubernetes' own Jobs for a workload.
+pub(crate) fn runs_as_jobs(spec: &WorkloadSpec) -> bool {
+    spec.framework() == Ok(Framework::Batch) && spec.defined_kind().is_none()
 }

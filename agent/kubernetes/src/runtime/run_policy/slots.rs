@@ -6,21 +6,18 @@ use agent_cluster::MemberAssignment;
 use k8s_openapi::api::core::v1::Pod;
 use protocol::workload::IndexSet;
 
-use super::super::departed::DepartedPod;
-use super::super::pods::{completion_index, has_ended, name_of};
+use crate::runtime::objects::departed::DepartedPod;
+use crate::runtime::objects::pods::{completion_index, has_ended, name_of};
 
 /// Returns the pods that the Job controller replaces although no kubelet has reported their end.
-pub(in super::super) fn unconfirmed<'a>(
-    pods: impl Iterator<Item = &'a Pod>,
-    mut departed: Vec<DepartedPod>,
-) -> Vec<DepartedPod> {
-    departed.extend(pods.filter(|pod| has_ended(pod)).filter_map(DepartedPod::of));
+pub(crate) fn unconfirmed<'a>(pods: impl Iterator<Item = &'a Pod>, mut departed: Vec<DepartedPod>) -> Vec<DepartedPod> {
+    departed.extend(pods.filter(|pod| has_ended(pod)).filter_map(DepartedPod::from_pod));
     departed
 }
 
 /// Removes the waiting pods whose predecessors may still run. `released` are the pods that are past the gate and have
 /// not ended.
-pub(in super::super) fn hold_replacements(waiting: &mut Vec<&Pod>, released: &[&Pod], unconfirmed: &[DepartedPod]) {
+pub(crate) fn hold_replacements(waiting: &mut Vec<&Pod>, released: &[&Pod], unconfirmed: &[DepartedPod]) {
     if waiting.iter().all(|pod| completion_index(pod).is_none()) {
         // Pods without an index are interchangeable, so any one can wait.
         waiting.sort_by_key(|pod| (pod.metadata.creation_timestamp.as_ref().map(|at| at.0), name_of(pod)));

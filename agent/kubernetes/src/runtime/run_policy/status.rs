@@ -4,22 +4,14 @@ use protocol::progress::JobVerdict;
 use protocol::workload::IndexSet;
 use serde_json::Value;
 
-use super::super::failure::DEADLINE_EXCEEDED;
-use super::super::kinds::Kind;
-use super::super::manifests::Manifests;
-use super::super::observed::AttemptObjects;
 use super::rules::JobRules;
+use crate::runtime::objects::failure::DEADLINE_EXCEEDED;
 
 /// The status of an attempt's Job. It is empty while the Job is unknown.
 #[derive(Clone, Copy)]
 pub(crate) struct JobStatus<'a>(pub &'a Value);
 
 impl<'a> JobStatus<'a> {
-    pub(in super::super) fn of(manifests: &Manifests, objects: &'a AttemptObjects) -> Self {
-        let job = manifests.owners().find_map(|job| objects.owner(Kind::Job, &job.name));
-        Self(job.map_or(&Value::Null, |job| &job["status"]))
-    }
-
     pub(crate) fn succeeded(self) -> u32 {
         self.count("succeeded")
     }

@@ -11,12 +11,12 @@ use protocol::errors::FailureClass;
 use protocol::progress::JobVerdict;
 use protocol::workload::IndexSet;
 
-use super::super::failure::{self, of_disruption, was_fenced};
-use super::super::pods::{completion_index, containers, is_terminating, name_of, phase};
-use super::super::refusal::{self, RefusedPod};
 use super::ledger::{JobLedger, failed_at};
 use super::rules::{Action, JobRules};
 use super::status::JobStatus;
+use crate::runtime::objects::failure::{self, disruption_failure, was_fenced};
+use crate::runtime::objects::pods::{completion_index, containers, is_terminating, name_of, phase};
+use crate::runtime::observe::refusal::{self, RefusedPod};
 
 /// A ledger, and the failures that this agent has seen. Failed pods usually stay, so a later agent sees them again.
 /// The ledger therefore takes the larger of two counts, never their sum.
@@ -124,8 +124,8 @@ impl Tally {
         }
         let counted = pods.iter().filter_map(|pod| Some((counted_action(rules, pod)?, *pod)));
         let last = counted.max_by_key(|(action, pod)| (*action == Action::FailJob, failed_at(pod)));
-        let cause = last.and_then(|(_, pod)| failure::of_pod(pod));
-        match cause.or_else(|| pods.iter().find_map(|pod| failure::of_last_crash(pod))) {
+        let cause = last.and_then(|(_, pod)| failure::pod_failure(pod));
+        match cause.or_else(|| pods.iter().find_map(|pod| failure::last_crash_failure(pod))) {
             Some(AttemptState::Failed { message, exit_code, .. }) => {
                 let message = if rules.tolerates_failures() { format!("{said}; {message}") } else { message };
                 AttemptState::Failed { class: FailureClass::User, message, exit_code }
@@ -137,13 +137,14 @@ impl Tally {
 
 /// Explains why the controller gave up although the author's budget is not used up.
 fn excused_failure(rules: &JobRules, said: &str, pods: &[&Pod]) -> AttemptState {
-    let rejected: Vec<_> = pods.iter().filter_map(|pod| RefusedPod::of(pod)).filter(RefusedPod::is_final).collect();
+    let rejected: Vec<_> =
+        pods.iter().filter_map(|pod| RefusedPod::from_pod(pod)).filter(RefusedPod::is_final).collect();
     if let Some(first) = rejected.first() {
         return refusal::failure(first, &rejected);
     }
     let excused = pods.iter().filter(|pod| phase(pod) == "Failed" && counted_action(rules, pod).is_none());
     let causes = excused.filter_map(|pod| {
-        let cause = if was_deleted(pod) { failure::of_deletion(pod) } else { failure::of_pod(pod)? };
+        let cause = if was_deleted(pod) { failure::deletion_failure(pod) } else { failure::pod_failure(pod)? };
         (!is_own(&cause)).then(|| (failed_at(pod), cause))
     });
     let first = causes.min_by_key(|(at, _)| *at);
@@ -152,7 +153,7 @@ fn excused_failure(rules: &JobRules, said: &str, pods: &[&Pod]) -> AttemptState 
 
 /// Returns the action for a pod whose failure counts against the author's budget.
 fn counted_action(rules: &JobRules, pod: &Pod) -> Option<Action> {
-    let cause = failure::of_pod(pod).filter(|_| !was_deleted(pod) && !was_fenced(pod))?;
+    let cause = failure::pod_failure(pod).filter(|_| !was_deleted(pod) && !was_fenced(pod))?;
     rules.action_for(pod).or(is_own(&cause).then_some(Action::Count)).filter(|action| *action != Action::Ignore)
 }
 
@@ -161,7 +162,7 @@ fn is_own(failure: &AttemptState) -> bool {
 }
 
 fn was_deleted(pod: &Pod) -> bool {
-    is_terminating(pod) && of_disruption(pod).is_none()
+    is_terminating(pod) && disruption_failure(pod).is_none()
 }
 
 fn index_of(pod: &Pod) -> Option<u32> {

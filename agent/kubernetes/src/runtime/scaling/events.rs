@@ -10,7 +10,7 @@ use protocol::autoscaling::PLACEHOLDERS;
 use protocol::ids::UnixMs;
 use tokio::time::Instant;
 
-use super::super::shared::Shared;
+use crate::runtime::context::shared::Shared;
 
 /// The namespace of the Cluster Autoscaler's status ConfigMap, unless its `--namespace` names another one.
 const STATUS_NAMESPACE: &str = "kube-system";
@@ -26,7 +26,7 @@ const CLOUD_FAILURES: [&str; 3] = ["ScaleUpFailed", "ScaleUpTimedOut", "FailedTo
 
 /// The autoscalers' events, as they were last listed.
 #[derive(Default)]
-pub(super) struct AutoscalerEvents {
+pub(crate) struct AutoscalerEvents {
     /// The oldest first.
     events: Vec<Event>,
     listed_at: Option<Instant>,
@@ -34,7 +34,7 @@ pub(super) struct AutoscalerEvents {
 
 impl AutoscalerEvents {
     /// Returns the last comment on each demand. `objects` has the names of the demands by the UIDs of their objects.
-    pub(super) async fn latest(
+    pub(crate) async fn latest(
         &mut self,
         shared: &Shared,
         objects: &BTreeMap<String, String>,
@@ -52,7 +52,7 @@ impl AutoscalerEvents {
     }
 
     /// Returns the cloud's last failure in any node group, unless that failure was before `since`.
-    pub(super) fn cloud_failure(&self, since: UnixMs) -> Option<String> {
+    pub(crate) fn cloud_failure(&self, since: UnixMs) -> Option<String> {
         let is_failure =
             |event: &&Event| event.reason.as_deref().is_some_and(|reason| CLOUD_FAILURES.contains(&reason));
         let event = self.events.iter().rfind(is_failure)?;

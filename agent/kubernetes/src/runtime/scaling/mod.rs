@@ -6,7 +6,7 @@
 //! else `placeholders`.
 
 mod events;
-mod objects;
+pub(super) mod objects;
 mod placeholders;
 mod requests;
 
@@ -24,14 +24,14 @@ use serde_json::json;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use self::events::AutoscalerEvents;
+use self::objects::Demand;
+use self::requests::Answers;
 use super::api_client::writes::{UnknownFields, WriteMode};
 use super::api_client::{ErrorKind, RequestError};
-use super::kinds::Manifest;
-use super::labels::{CLUSTER, MANAGED_BY, MANAGER};
-use super::shared::Shared;
-use events::AutoscalerEvents;
-use objects::Demand;
-use requests::Answers;
+use super::context::shared::Shared;
+use super::objects::kind::Manifest;
+use crate::kube::labels::{CLUSTER, MANAGED_BY, MANAGER};
 
 /// The number of concurrent writes.
 const AT_ONCE: usize = 16;
@@ -40,7 +40,7 @@ const REJECTION_PATIENCE: Duration = Duration::from_secs(10);
 
 /// The orders for nodes, and what has become of them.
 #[derive(Default)]
-pub(super) struct Scaling {
+pub(crate) struct Scaling {
     state: Mutex<ScalingState>,
     changed: Notify,
 }
@@ -64,7 +64,7 @@ impl Scaling {
         self.state.lock().expect("no holder of this lock panics")
     }
 
-    pub(super) fn set_orders(&self, orders: Vec<ScaleOrder>) {
+    pub(crate) fn set_orders(&self, orders: Vec<ScaleOrder>) {
         self.lock().orders = Some((orders.into(), Instant::now()));
         self.changed.notify_one();
     }
@@ -81,7 +81,7 @@ impl Scaling {
     }
 
     /// Notes that an attempt's nodes must be cleared of placeholders, and that its workload needs no others.
-    pub(super) fn note_launch(&self, order: &LaunchOrder) {
+    pub(crate) fn note_launch(&self, order: &LaunchOrder) {
         let mut state = self.lock();
         state.launched.insert(order.attempt, nodes_of(&order.placement));
         // The leader may fail before it withdraws the order.
@@ -93,11 +93,11 @@ impl Scaling {
         self.changed.notify_one();
     }
 
-    pub(super) fn failures(&self) -> Vec<FailedOrder> {
+    pub(crate) fn failures(&self) -> Vec<FailedOrder> {
         self.lock().failures.clone()
     }
 
-    pub(super) fn delays(&self) -> Vec<FailedOrder> {
+    pub(crate) fn delays(&self) -> Vec<FailedOrder> {
         self.lock().delays.clone()
     }
 }
@@ -131,8 +131,7 @@ struct Outcome {
 }
 
 /// Carries out the orders until dropped.
-pub(super) async fn run(shared: &Shared, autoscaling: &Autoscaling) {
-    let scaling = &shared.scaling;
+pub(crate) async fn run(shared: &Shared, scaling: &Scaling, autoscaling: &Autoscaling) {
     let mut rejected_since = BTreeMap::<String, Instant>::new();
     let mut is_active = false;
     let mut has_looked = None;
@@ -144,7 +143,7 @@ pub(super) async fn run(shared: &Shared, autoscaling: &Autoscaling) {
         let _ = tokio::time::timeout(pause, scaling.changed.notified()).await;
         // A launch precedes the end of its order, so it is among the nodes that are read afterwards.
         let Some(orders) = scaling.current_orders(began, Instant::now()) else { continue };
-        let starting = starting_nodes(shared);
+        let starting = starting_nodes(shared, scaling);
         let demands = Demand::all(&orders, autoscaling);
         // Most launches find nothing to clear. A late create request can still leave an object behind.
         let is_recent = has_looked.is_some_and(|at: Instant| at.elapsed() < shared.settings.sweep_every);
@@ -210,18 +209,18 @@ async fn reconcile(
 }
 
 /// Returns the nodes of the attempts whose pods may not all be there yet, each with a name for its keeper.
-fn starting_nodes(shared: &Shared) -> BTreeMap<NodeName, String> {
+fn starting_nodes(shared: &Shared, scaling: &Scaling) -> BTreeMap<NodeName, String> {
     let is_starting = |state: &AttemptState| matches!(state, AttemptState::Accepted | AttemptState::Starting { .. });
     let starting: Vec<AttemptId> = {
         let attempts = shared.lock_attempts();
         let starting = attempts.iter().filter(|(_, handle)| is_starting(&handle.state.borrow()));
         let starting: Vec<AttemptId> = starting.map(|(attempt, _)| *attempt).collect();
-        shared.scaling.lock().launched.retain(|attempt, _| starting.binary_search(attempt).is_ok());
+        scaling.lock().launched.retain(|attempt, _| starting.binary_search(attempt).is_ok());
         starting
     };
     let mut nodes = BTreeMap::new();
     for attempt in starting {
-        let launched = shared.scaling.lock().launched.get(&attempt).cloned();
+        let launched = scaling.lock().launched.get(&attempt).cloned();
         let recorded = || Some(nodes_of(&shared.records.get(attempt)?.order.as_ref()?.placement));
         for (index, node) in launched.or_else(recorded).into_iter().flatten().enumerate() {
             nodes.entry(node).or_insert_with(|| format!("keeper-{attempt}-{index}"));

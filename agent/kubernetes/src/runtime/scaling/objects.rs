@@ -7,10 +7,11 @@ use protocol::ids::{NodeName, UnixMs};
 use protocol::kubernetes::{ARCH, GPU, HOSTNAME, Toleration, is_extended};
 use serde_json::{Map, Value, json};
 
-use super::super::labels::{ATTEMPT, CLUSTER, MANAGED_BY, MANAGER};
-use super::super::manifests::{REQUIRED, hash, keep_node, toleration};
-use super::super::settings::{KubernetesSettings, ProvisioningClass};
 use crate::kube::federation::FEDERATION;
+use crate::kube::labels::{ATTEMPT, CLUSTER, MANAGED_BY, MANAGER};
+use crate::runtime::layout::names::hash;
+use crate::runtime::layout::pod::affinity::{REQUIRED, keep_node, toleration};
+use crate::runtime::settings::{KubernetesSettings, ProvisioningClass};
 
 /// The label of all these objects. Its value is [`PLACEHOLDER`] or [`KEEPER`].
 pub(super) const PURPOSE: &str = "tidewater.dev/scale-up";
@@ -22,7 +23,7 @@ pub(super) const KEEPER: &str = "keeper";
 const ORPHAN_SECONDS: u64 = 3_600;
 
 /// The part of an order for one node group.
-pub(super) struct Demand<'a> {
+pub(crate) struct Demand<'a> {
     /// The stem of its objects' names.
     pub name: String,
     order: &'a ScaleOrder,
@@ -32,7 +33,7 @@ pub(super) struct Demand<'a> {
 
 impl<'a> Demand<'a> {
     /// Returns the demands of all orders. The leader closes those of groups that have left the fleet file.
-    pub(super) fn all(orders: &'a [ScaleOrder], autoscaling: &'a Autoscaling) -> Vec<Self> {
+    pub(crate) fn all(orders: &'a [ScaleOrder], autoscaling: &'a Autoscaling) -> Vec<Self> {
         let parts = orders.iter().flat_map(|order| order.demands.iter().map(move |demand| (order, demand)));
         let known = |(order, demand): (&'a ScaleOrder, &'a GroupDemand)| {
             let group = autoscaling.group(&demand.group)?;
@@ -43,37 +44,37 @@ impl<'a> Demand<'a> {
         parts.filter_map(known).collect()
     }
 
-    pub(super) fn nodes(&self) -> u32 {
+    pub(crate) fn nodes(&self) -> u32 {
         self.demand.nodes
     }
 
-    pub(super) fn timeout(&self) -> Duration {
+    pub(crate) fn timeout(&self) -> Duration {
         Duration::from_millis(self.group.timeout.0)
     }
 
     /// Returns the class of ProvisioningRequests that the fleet file names for the group.
-    pub(super) fn class<'s>(&self, settings: &'s KubernetesSettings) -> Option<&'s ProvisioningClass> {
+    pub(crate) fn class<'s>(&self, settings: &'s KubernetesSettings) -> Option<&'s ProvisioningClass> {
         settings.provisioning_classes.get(&self.group.name)
     }
 
     /// Returns a name that changes with the order, for objects that can't be changed.
-    pub(super) fn exact_name(&self) -> String {
+    pub(crate) fn exact_name(&self) -> String {
         format!("{}-{}-{}", self.name, self.demand.nodes, self.order.deadline.0)
     }
 
     /// Returns when the leader made the order. Its deadline follows from the longest timeout of its groups.
-    pub(super) fn ordered_at(&self, autoscaling: &Autoscaling) -> UnixMs {
+    pub(crate) fn ordered_at(&self, autoscaling: &Autoscaling) -> UnixMs {
         let groups = self.order.demands.iter().filter_map(|demand| autoscaling.group(&demand.group));
         UnixMs(self.order.deadline.0.saturating_sub(groups.map(|group| group.timeout.0).max().unwrap_or(0)))
     }
 
-    pub(super) fn failure(&self, reason: &str) -> FailedOrder {
+    pub(crate) fn failure(&self, reason: &str) -> FailedOrder {
         let ScaleOrder { workload, deadline, .. } = *self.order;
         FailedOrder { workload, deadline, group: self.group.name.clone(), reason: reason.chars().take(500).collect() }
     }
 
     /// Returns the template of a pod that needs a node of the group to itself.
-    pub(super) fn template(&self, settings: &KubernetesSettings) -> Value {
+    pub(crate) fn template(&self, settings: &KubernetesSettings) -> Value {
         let group = self.group;
         let each = self.demand.each;
         let mut devices: Map<String, Value> = Map::new();
@@ -137,11 +138,11 @@ fn idle_pod(settings: &KubernetesSettings, purpose: &str, seconds: u64) -> Value
     template
 }
 
-pub(super) fn labels(settings: &KubernetesSettings, purpose: &str) -> Value {
+pub(crate) fn labels(settings: &KubernetesSettings, purpose: &str) -> Value {
     json!({MANAGED_BY: MANAGER, CLUSTER: settings.cluster, FEDERATION: settings.federation.as_str(), PURPOSE: purpose})
 }
 
 /// Returns a selector for this agent's objects.
-pub(super) fn selector(settings: &KubernetesSettings) -> String {
+pub(crate) fn selector(settings: &KubernetesSettings) -> String {
     format!("{CLUSTER}={},{FEDERATION}={},{PURPOSE}", settings.cluster, settings.federation.as_str())
 }

@@ -13,12 +13,12 @@ use protocol::autoscaling::PLACEHOLDERS;
 use protocol::ids::NodeName;
 use serde_json::{Value, json};
 
-use super::super::api_client::RequestError;
-use super::super::kinds::{Kind, Manifest};
-use super::super::pods::{name_of, node_of, phase};
-use super::super::shared::Shared;
 use super::objects::{Demand, KEEPER, PURPOSE, keeper, selector};
 use super::{AT_ONCE, Outcome, create_all};
+use crate::runtime::api_client::RequestError;
+use crate::runtime::context::shared::Shared;
+use crate::runtime::objects::kind::{Kind, Manifest};
+use crate::runtime::objects::pods::{name_of, node_of, phase};
 
 fn pod(name: &str, mut template: Value) -> Manifest {
     template["apiVersion"] = json!("v1");

@@ -10,11 +10,11 @@ use protocol::autoscaling::PLACEHOLDERS;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::super::api_client::RequestError;
-use super::super::kinds::{Kind, Manifest};
-use super::super::shared::Shared;
 use super::objects::{Demand, PLACEHOLDER, labels, selector};
 use super::{Outcome, Trouble, create_all};
+use crate::runtime::api_client::RequestError;
+use crate::runtime::context::shared::Shared;
+use crate::runtime::objects::kind::{Kind, Manifest};
 
 const CLASS: &str = "best-effort-atomic-scale-up.autoscaling.x-k8s.io";
 /// How long requests may lack any answer. The autoscaler takes one up in each of its loops, every 10 s by default.
@@ -25,19 +25,19 @@ pub(super) const UNAVAILABLE: &str = "its provisioning-class needs ProvisioningR
 
 /// Notices that no autoscaler looks at requests: its `--enable-provisioning-requests` is off by default.
 #[derive(Default)]
-pub(super) struct Answers {
+pub(crate) struct Answers {
     /// The time since which no request has had a condition, by the exact name of each demand that waits for one.
     missing_since: BTreeMap<String, Instant>,
 }
 
 impl Answers {
-    pub(super) fn forget_others(&mut self, demands: &[Demand<'_>]) {
+    pub(crate) fn forget_others(&mut self, demands: &[Demand<'_>]) {
         let current: BTreeSet<String> = demands.iter().map(Demand::exact_name).collect();
         self.missing_since.retain(|name, _| current.contains(name));
     }
 
     /// Returns true if placeholders have to ask instead, for the rest of the order.
-    pub(super) fn is_overdue(&self, demand: &Demand<'_>) -> bool {
+    pub(crate) fn is_overdue(&self, demand: &Demand<'_>) -> bool {
         let patience = ANSWER_PATIENCE.min(demand.timeout() / 3);
         self.missing_since.get(&demand.exact_name()).is_some_and(|since| since.elapsed() >= patience)
     }

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use protocol::errors::FailureClass;
 use serde_json::{Value, json};
 
-use super::super::api_client::{ApiClient, ErrorKind, RequestError};
 use crate::kube::{Access, connect};
+use crate::runtime::api_client::{ApiClient, ErrorKind, RequestError};
 
 fn forbidden(message: &str, details: Value) -> ErrorKind {
     let status = json!({"code": 403, "message": format!("pods \"p\" is forbidden: {message}"), "details": details});

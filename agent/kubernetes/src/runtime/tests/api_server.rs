@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 /// The server, which has a node `n`. All clones share its objects.
 #[derive(Clone)]
-pub(super) struct ApiServer {
+pub(crate) struct ApiServer {
     held: Arc<Mutex<Held>>,
 }
 
@@ -66,7 +66,7 @@ impl ApiServer {
     }
 
     /// Returns a client of this server.
-    pub(super) fn client(&self) -> Client {
+    pub(crate) fn client(&self) -> Client {
         let server = self.clone();
         let service = tower::service_fn(move |request: Request<Body>| {
             let server = server.clone();
@@ -76,33 +76,33 @@ impl ApiServer {
     }
 
     /// Adds an object.
-    pub(super) fn put(&self, plural: &str, object: Value) {
+    pub(crate) fn put(&self, plural: &str, object: Value) {
         self.lock().objects.push((plural.to_owned(), object));
     }
 
     /// Returns all objects of a kind.
-    pub(super) fn all(&self, plural: &str) -> Vec<Value> {
+    pub(crate) fn all(&self, plural: &str) -> Vec<Value> {
         self.lock().objects.iter().filter(|(kind, _)| kind == plural).map(|(_, object)| object.clone()).collect()
     }
 
     /// Removes all objects of a kind.
-    pub(super) fn remove(&self, plural: &str) {
+    pub(crate) fn remove(&self, plural: &str) {
         self.lock().objects.retain(|(kind, _)| kind != plural);
     }
 
     /// Removes a label of all objects of a kind.
-    pub(super) fn remove_label(&self, plural: &str, label: &str) {
+    pub(crate) fn remove_label(&self, plural: &str, label: &str) {
         for (_, object) in self.lock().objects.iter_mut().filter(|(kind, _)| kind == plural) {
             object["metadata"]["labels"].as_object_mut().unwrap().remove(label);
         }
     }
 
     /// Returns the requests that changed something, as `METHOD PATH`.
-    pub(super) fn changes(&self) -> Vec<String> {
+    pub(crate) fn changes(&self) -> Vec<String> {
         self.lock().changes.clone()
     }
 
-    pub(super) async fn answer(&self, request: Request<Body>) -> Response<Body> {
+    pub(crate) async fn answer(&self, request: Request<Body>) -> Response<Body> {
         let (head, body) = request.into_parts();
         let query = head
             .uri

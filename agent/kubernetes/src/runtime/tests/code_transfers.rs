@@ -7,8 +7,8 @@ use serde_json::json;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 
-use super::super::code_server::OfferedCode;
 use super::order;
+use crate::runtime::guards::code_server::OfferedCode;
 
 #[tokio::test]
 async fn pods_above_the_limits_of_transfers_get_their_turn() {

@@ -5,7 +5,7 @@ use super::*;
 const AT: &str = "2026-01-01T00:00:00Z";
 
 fn class_of(manifests: &Manifests, pods: Vec<Pod>, status: Value) -> Option<FailureClass> {
-    match progress::of(manifests, &objects(manifests, pods, status)) {
+    match progress_of(manifests, &objects(manifests, pods, status)) {
         Progress::Ended(AttemptState::Failed { class, .. }) => Some(class),
         _ => None,
     }
@@ -60,6 +60,30 @@ fn lost_spark_driver_is_infrastructure_failure() {
 }
 
 #[test]
+fn deleted_ray_head_is_infrastructure_failure() {
+    let crashed = pod("h", "head", exited(137, "Error", AT));
+    let mut deleted = crashed.clone();
+    deleted.metadata.deletion_timestamp = serde_json::from_value(json!(AT)).unwrap();
+    let class_after = |states: &[&Pod], job_status: &str| {
+        let status = json!({"jobDeploymentStatus": "Running", "jobStatus": job_status});
+        let mut objects = objects(&ray(), vec![deleted.clone()], status);
+        objects.incidents = Default::default();
+        for state in states {
+            objects.incidents.observe(state, None);
+        }
+        match progress_of(&ray(), &objects) {
+            Progress::Ended(AttemptState::Failed { class, .. }) => Some(class),
+            _ => None,
+        }
+    };
+    assert_eq!(class_after(&[&deleted], "RUNNING"), Some(FailureClass::Infrastructure));
+    // KubeRay deletes a head that has crashed, and the head of a job that has ended.
+    assert_eq!(class_after(&[&crashed, &deleted], "RUNNING"), Some(FailureClass::User));
+    assert_eq!(class_after(&[&deleted], "FAILED"), Some(FailureClass::User));
+    assert_eq!(class_after(&[&deleted], "SUCCEEDED"), None);
+}
+
+#[test]
 fn missing_object_differs_from_missing_image() {
     for message in [
         "MountVolume.SetUp failed for volume \"v\" : secret \"token\" not found",
@@ -83,7 +107,7 @@ fn failed_ray_job_has_the_exit_code_of_its_driver() {
         ("runtime_env setup failed: pip failed with exit code 1.", None),
     ] {
         let status = json!({"jobDeploymentStatus": "Running", "jobStatus": "FAILED", "message": message});
-        let progress = progress::of(&ray(), &objects(&ray(), vec![], status));
+        let progress = progress_of(&ray(), &objects(&ray(), vec![], status));
         let Progress::Ended(AttemptState::Failed { exit_code, .. }) = progress else { panic!("{progress:?}") };
         assert_eq!(exit_code, expected, "{message}");
     }

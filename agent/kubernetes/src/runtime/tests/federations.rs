@@ -8,17 +8,17 @@ use protocol::ids::{AttemptId, AttemptNumber, CommandNumber, Uid};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
-use super::super::KubernetesRuntime;
-use super::super::kinds::Kind;
-use super::super::observed::ObservedObject;
-use super::super::settings::KubernetesSettings;
 use super::api_server::ApiServer;
 use super::order;
+use crate::runtime::KubernetesRuntime;
+use crate::runtime::objects::kind::Kind;
+use crate::runtime::observe::store::ObservedObject;
+use crate::runtime::settings::KubernetesSettings;
 
 /// A time in which the runtime searches for orphans several times.
 const WHILE: Duration = Duration::from_millis(300);
 
-pub(super) fn runtime(server: &ApiServer, federation: &str) -> (KubernetesRuntime, mpsc::Receiver<RuntimeEvent>) {
+pub(crate) fn runtime(server: &ApiServer, federation: &str) -> (KubernetesRuntime, mpsc::Receiver<RuntimeEvent>) {
     let (told, events) = mpsc::channel(100);
     let settings = KubernetesSettings {
         federation: federation.into(),
@@ -39,7 +39,7 @@ fn launch_of(uid: u128) -> LaunchOrder {
 }
 
 /// Launches an attempt of the first federation, and returns its runtime once the Job exists.
-pub(super) async fn launched(
+pub(crate) async fn launched(
     server: &ApiServer,
     order: &LaunchOrder,
 ) -> (KubernetesRuntime, mpsc::Receiver<RuntimeEvent>) {

@@ -1,12 +1,12 @@
 //! The nodes of gated pods, and refusals.
 
-use super::super::assignment::{Occupant, Tie, assign, release_patch};
-use super::super::labels::{CAPACITY_GATE, GROUP, PINNED_NODE};
-use super::super::manifests::REQUIRED;
-use super::super::observed::trimmed;
-use super::super::pods::name_of;
-use super::super::refusal;
 use super::*;
+use crate::kube::labels::{CAPACITY_GATE, GROUP, PINNED_NODE};
+use crate::runtime::attempt::follow::gate::assignment::{Occupant, Tie, assign, release_patch};
+use crate::runtime::layout::pod::affinity::REQUIRED;
+use crate::runtime::objects::pods::name_of;
+use crate::runtime::observe::refusal;
+use crate::runtime::observe::watched::trimmed;
 
 /// Assigns pods to a placement of two members on `a` and one on `b`. A name that is a number is an index.
 fn assigned(occupants: &[(Option<&str>, Option<&str>)], waiting: &[&str]) -> Vec<String> {

@@ -10,12 +10,13 @@ use kube::client::Body;
 use protocol::ids::{AttemptId, CommandNumber};
 use tokio::sync::mpsc;
 
-use super::super::labels::{ATTEMPT, CLUSTER, MANAGED_BY, MANAGER};
-use super::super::records::{AttemptRecord, Launch};
-use super::super::shared::AttemptHandle;
-use super::super::{KubernetesLog, KubernetesRuntime, LogError};
 use super::api_server::ApiServer;
 use super::*;
+use crate::kube::labels::{ATTEMPT, CLUSTER, MANAGED_BY, MANAGER};
+use crate::runtime::KubernetesRuntime;
+use crate::runtime::context::shared::AttemptHandle;
+use crate::runtime::log_store::output::{KubernetesLog, LogError};
+use crate::runtime::records::{AttemptRecord, Launch};
 
 /// A Job that runs one pod at a time. Each pod prints its name.
 struct RunningJob {
@@ -48,7 +49,7 @@ impl RunningJob {
         let settings = KubernetesSettings::new("c".parse().unwrap());
         let runtime = KubernetesRuntime::new(Client::new(service, "default"), settings, mpsc::channel(1).0);
         let launch = Launch { number: CommandNumber(1), order, devices: Devices::default() };
-        runtime.shared.records.create(&AttemptRecord::of(&launch, &LaunchContext::default())).await.unwrap();
+        runtime.shared.records.create(&AttemptRecord::for_launch(&launch, &LaunchContext::default())).await.unwrap();
         runtime.shared.reserve(attempt, || AttemptHandle::new(AttemptState::Running));
         Self { server, runtime, attempt }
     }

@@ -2,8 +2,10 @@
 
 use protocol::incident::IncidentKind;
 
-use super::super::observed::trimmed;
 use super::*;
+use crate::runtime::judge::member_waits;
+use crate::runtime::kinds;
+use crate::runtime::observe::watched::trimmed;
 
 fn container(name: &str, state: Value) -> Value {
     json!({"name": name, "image": "", "imageID": "", "ready": false, "restartCount": 0, "state": state})
@@ -16,11 +18,11 @@ fn unschedulable() -> Value {
 /// Returns what an attempt that was running waits for, and the shortest patience.
 fn later(order: &LaunchOrder, pods: Vec<Pod>) -> (String, Option<Patience>) {
     let manifests = made(order.clone());
-    let gang = Gang::of(order);
+    let gang = kinds::gang_for(order);
     let objects = objects(&manifests, pods, json!({"jobDeploymentStatus": "Running"}));
-    let mut waits = waits::of(&manifests, &gang, &objects, &NodeTroubles::new());
+    let mut waits = kinds::hook_named(manifests.hook_name).waits(&observe(&manifests, &objects, &NodeTroubles::new()));
     waits::retain_later_waits(&mut waits);
-    waits::lift_needless_limits(&mut waits, &gang, &objects);
+    member_waits::lift_needless_limits(&mut waits, &gang, &objects);
     (waits::summary(&waits), waits.iter().filter_map(waits::Wait::patience).min())
 }
 
@@ -134,6 +136,10 @@ fn earlier_completions_do_not_count_as_up() {
     let finished = |name| pod(name, "workers", exited(0, "Completed", "2026-01-01T00:00:00Z"));
     let pods =
         vec![finished("p0"), finished("p1"), pod("p2", "workers", running()), pod("p3", "workers", unschedulable())];
-    let waits = waits::of(&manifests, &manifests.gang, &objects(&manifests, pods, json!({})), &NodeTroubles::new());
+    let waits = kinds::hook_named(manifests.hook_name).waits(&observe(
+        &manifests,
+        &objects(&manifests, pods, json!({})),
+        &NodeTroubles::new(),
+    ));
     assert_eq!(waits::summary(&waits), "1 of 2 workers up, waiting for a node for pod p3: no GPUs");
 }

@@ -8,12 +8,12 @@ use protocol::ids::CommandNumber;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
-use super::super::KubernetesRuntime;
-use super::super::kinds::Kind;
-use super::super::observed::ObservedObject;
-use super::super::settings::KubernetesSettings;
 use super::api_server::ApiServer;
 use super::{exited, order, pod, running};
+use crate::runtime::KubernetesRuntime;
+use crate::runtime::objects::kind::Kind;
+use crate::runtime::observe::store::ObservedObject;
+use crate::runtime::settings::KubernetesSettings;
 
 /// A time in which the runtime looks at the node several times.
 const WHILE: Duration = Duration::from_millis(300);

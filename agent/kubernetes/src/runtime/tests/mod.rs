@@ -4,19 +4,24 @@ mod api_errors;
 mod api_server;
 mod code_transfers;
 mod compute_domains;
+mod defined;
 mod failure_classes;
 mod federations;
-mod gate;
+pub(super) mod gate;
 mod job_logs;
 mod late_waits;
+pub(super) mod layout;
 mod lost_nodes;
 mod namespaces;
+pub(super) mod ownership;
 mod pod_logs;
-mod records;
-mod run_policy;
-mod size;
+pub(super) mod records;
+pub(super) mod run_policy;
+pub(super) mod size;
 mod stopped_launch;
 mod verdicts;
+
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use protocol::control::{AttemptState, LaunchOrder};
@@ -24,21 +29,25 @@ use protocol::errors::FailureClass;
 use protocol::ids::ClusterName;
 use serde_json::{Value, json};
 
-use super::attempt::ObjectScope;
-use super::failure::{self, StartError};
-use super::gang::Gang;
-use super::kinds::Kind;
-use super::labels::workload_of;
-use super::manifests::{Manifests, PodSecurity};
-use super::nodes::NodeTroubles;
-use super::observed::{AttemptObjects, ObservedObject};
-use super::pod_wait::{Blame, Limit, Patience};
-use super::progress::{self, Progress};
+use super::attempt::end::scope::ObjectScope;
+use super::judge::observation::Observation;
+use super::judge::progress::{Progress, judge_progress};
+use super::judge::waits;
+use super::kinds;
+use super::layout::error::ManifestError;
+use super::layout::input::{Guard, LayoutInput, NamespaceRules, PodSecurity};
+use super::layout::manifests::Manifests;
+use super::layout::steps;
+use super::objects::failure::{self, StartError};
+use super::objects::kind::Kind;
+use super::objects::pod_wait::{Blame, Limit, Patience};
+use super::observe::node_health::NodeTroubles;
+use super::observe::store::{AttemptObjects, ObservedObject, ObservedObjects};
 use super::records::launch_context::{LaunchContext, SparkSubmitter};
 use super::settings::KubernetesSettings;
-use super::waits;
+use crate::kube::labels::workload_of;
 
-pub(super) fn order(spec: Value, groups: &[(&str, u32)]) -> LaunchOrder {
+pub(crate) fn order(spec: Value, groups: &[(&str, u32)]) -> LaunchOrder {
     let each = json!({"cpuMilli": 1000, "memoryMib": 1024, "gpuMilli": 0});
     let placement: Vec<Value> = groups
         .iter()
@@ -50,7 +59,34 @@ pub(super) fn order(spec: Value, groups: &[(&str, u32)]) -> LaunchOrder {
     serde_json::from_value(order).unwrap()
 }
 
-pub(super) fn batch(members: u32) -> Manifests {
+fn lay_out_order(
+    order: &LaunchOrder,
+    settings: &KubernetesSettings,
+    launch: &LaunchContext,
+    guard: Option<&Guard>,
+    rules: impl Into<NamespaceRules>,
+) -> Result<Manifests, ManifestError> {
+    steps::lay_out(kinds::hook_for(&order.spec), LayoutInput { order, settings, launch, guard, rules: &rules.into() })
+}
+
+/// Returns the observation of an attempt that has just been launched.
+fn observe<'a>(manifests: &'a Manifests, objects: &'a AttemptObjects, nodes: &'a NodeTroubles) -> Observation<'a> {
+    Observation {
+        manifests,
+        objects,
+        nodes,
+        unconfirmed_pods: &[],
+        was_up: false,
+        was_taken_over: false,
+        max_incident_age: Duration::MAX,
+    }
+}
+
+fn progress_of(manifests: &Manifests, objects: &AttemptObjects) -> Progress {
+    judge_progress(kinds::hook_named(manifests.hook_name), &observe(manifests, objects, &NodeTroubles::new()))
+}
+
+pub(crate) fn batch(members: u32) -> Manifests {
     made(batch_order(members))
 }
 
@@ -61,7 +97,7 @@ fn batch_order(members: u32) -> LaunchOrder {
 
 /// Returns what an attempt on healthy nodes waits for, and its shortest limit.
 fn waiting(order: &LaunchOrder, manifests: &Manifests, objects: &AttemptObjects) -> (String, Option<Limit>) {
-    let waits = waits::of(manifests, &Gang::of(order), objects, &NodeTroubles::new());
+    let waits = kinds::hook_for(&order.spec).waits(&observe(manifests, objects, &NodeTroubles::new()));
     (waits::summary(&waits), waits.into_iter().filter_map(|wait| wait.limit).min_by_key(|limit| limit.patience))
 }
 
@@ -70,13 +106,13 @@ fn made(order: LaunchOrder) -> Manifests {
 }
 
 /// Returns the manifests as they are kept while an attempt is followed.
-pub(super) fn made_by(order: LaunchOrder, spark_by: SparkSubmitter) -> Manifests {
+fn made_by(order: LaunchOrder, spark_by: SparkSubmitter) -> Manifests {
     laid_out(&order, spark_by).once_created()
 }
 
 fn laid_out(order: &LaunchOrder, spark_by: SparkSubmitter) -> Manifests {
     let settings = KubernetesSettings::new(ClusterName::new("c").unwrap());
-    Manifests::of(order, &settings, &LaunchContext { spark_by, ..LaunchContext::default() }, None, PodSecurity::Usual)
+    lay_out_order(order, &settings, &LaunchContext { spark_by, ..LaunchContext::default() }, None, PodSecurity::Usual)
         .unwrap()
 }
 
@@ -119,12 +155,12 @@ fn conditions(kind: &str, reason: &str) -> Value {
 fn gang_runs_once_all_members_are_up() {
     let two = batch(2);
     let one_of_two = objects(&two, vec![pod("p0", "workers", running())], json!({}));
-    assert_eq!(progress::of(&two, &one_of_two), Progress::Starting);
+    assert_eq!(progress_of(&two, &one_of_two), Progress::Starting);
     let (waiting_for, _) = waiting(&batch_order(2), &two, &one_of_two);
     assert_eq!(waiting_for, "1 of 2 workers up, waiting for pods that its controller has not created yet");
     let quick = exited(0, "Completed", "2026-01-01T00:00:00Z");
     let both = vec![pod("p0", "workers", running()), pod("p1", "workers", quick)];
-    assert_eq!(progress::of(&two, &objects(&two, both, json!({}))), Progress::Running);
+    assert_eq!(progress_of(&two, &objects(&two, both, json!({}))), Progress::Running);
 }
 
 #[test]
@@ -140,7 +176,7 @@ fn wait_reason_quotes_scheduler_or_kubelet() {
     ]});
     let (text, stuck) = said(no_node);
     assert_eq!(text, "0 of 1 workers up, waiting for a node for pod p0: 0/3 nodes are available");
-    assert_eq!(stuck, Limit::of_class(Patience::Error, FailureClass::Capacity));
+    assert_eq!(stuck, Limit::with_class(Patience::Error, FailureClass::Capacity));
     let waiting = |reason: &str| {
         json!({"phase": "Pending", "containerStatuses": [
             {"name": "main", "image": "", "imageID": "", "ready": false, "restartCount": 0,
@@ -149,7 +185,7 @@ fn wait_reason_quotes_scheduler_or_kubelet() {
     };
     let (text, stuck) = said(waiting("ImagePullBackOff"));
     assert_eq!(text, "0 of 1 workers up, waiting for container main of pod p0 (ImagePullBackOff) no such image");
-    assert_eq!(stuck, Limit::of_class(Patience::Error, FailureClass::User));
+    assert_eq!(stuck, Limit::with_class(Patience::Error, FailureClass::User));
     assert_eq!(said(waiting("CreateContainerConfigError")).1.blame, Blame::Class(FailureClass::User));
     // The kubelet reports in events only why it takes longer.
     assert_eq!(said(waiting("ContainerCreating")).1.patience, Patience::Pull);
@@ -158,7 +194,7 @@ fn wait_reason_quotes_scheduler_or_kubelet() {
 #[test]
 fn batch_ends_on_completion_or_first_failure() {
     let one = batch(1);
-    let ended = |pods: Vec<Pod>, status: Value| progress::of(&one, &objects(&one, pods, status));
+    let ended = |pods: Vec<Pod>, status: Value| progress_of(&one, &objects(&one, pods, status));
     let done = vec![pod("p0", "workers", exited(0, "Completed", "2026-01-01T00:00:00Z"))];
     assert_eq!(ended(done, conditions("Complete", "CompletionsReached")), Progress::Ended(AttemptState::Succeeded));
     let failed = vec![pod("p0", "workers", exited(3, "Error", "2026-01-01T00:00:00Z"))];
@@ -178,7 +214,7 @@ fn batch_ends_on_completion_or_first_failure() {
 
 #[test]
 fn pod_status_determines_failure_class() {
-    let class = |status: Value| match failure::of_pod(&pod("p", "workers", status)) {
+    let class = |status: Value| match failure::pod_failure(&pod("p", "workers", status)) {
         Some(AttemptState::Failed { class, .. }) => Some(class),
         other => panic!("{other:?}"),
     };
@@ -191,7 +227,7 @@ fn pod_status_determines_failure_class() {
     let mut taken = exited(143, "Error", at);
     taken["conditions"] = json!([{"type": "DisruptionTarget", "status": "True", "reason": "PreemptionByScheduler"}]);
     assert_eq!(class(taken), Some(FailureClass::Infrastructure));
-    assert!(failure::of_pod(&pod("p", "workers", running())).is_none());
+    assert!(failure::pod_failure(&pod("p", "workers", running())).is_none());
 }
 
 #[test]
@@ -205,7 +241,7 @@ fn latest_kubelet_event_determines_start_error() {
     };
     let missing = || event("FailedMount", "secret \"s\" not found", "2026-01-01T00:00:09Z");
     let storage = event("FailedMount", "timed out", "2026-01-01T00:00:08Z");
-    let error = |events| failure::of_start(events).and_then(|event| event.error);
+    let error = |events| failure::latest_start_event(events).and_then(|event| event.error);
     assert_eq!(error(vec![storage.clone()]), Some(StartError::Storage));
     assert_eq!(error(vec![missing(), storage]), Some(StartError::Workload));
     // The volumes are mounted by now. That a large image takes long is not their fault.
@@ -228,14 +264,17 @@ fn latest_event_classifies_pod_creation_failure() {
     };
     let quota = event("FailedToCreateWorkerPod", "pods is forbidden: exceeded quota: q", "2026-01-01T00:00:09Z");
     let policy = event("FailedToCreateHeadPod", "violates PodSecurity", "2026-01-01T00:00:08Z");
-    let class = |events| failure::of_pod_creation(events).map(|obstacle| obstacle.class);
+    let class = |events| failure::creation_obstacle(events).map(|obstacle| obstacle.class);
     assert_eq!(class(vec![quota.clone(), policy.clone()]), Some(FailureClass::Capacity));
     assert_eq!(class(vec![policy]), Some(FailureClass::User));
     assert_eq!(class(vec![event("FailedToCreateIngress", "no", "2026-01-01T00:00:09Z")]), None);
     let made = ray();
-    assert_eq!(progress::pod_owners(&made, &objects(&made, vec![], json!({}))), []);
+    assert_eq!(kinds::hook_named(made.hook_name).pod_owners(&made, &objects(&made, vec![], json!({}))), []);
     let named = objects(&made, vec![], json!({"rayClusterName": "w-raycluster-x"}));
-    assert_eq!(progress::pod_owners(&made, &named), [(Kind::RayCluster, "w-raycluster-x".to_owned())]);
+    assert_eq!(
+        kinds::hook_named(made.hook_name).pod_owners(&made, &named),
+        [(Kind::RayCluster, "w-raycluster-x".to_owned())]
+    );
 }
 
 #[test]
@@ -260,12 +299,12 @@ fn eviction_outranks_later_member_failures() {
 fn ray_progress_follows_job_status() {
     let ray = ray();
     let up = || vec![pod("h", "head", running()), pod("w", "workers", running())];
-    let progress = |pods: Vec<Pod>, status: Value| progress::of(&ray, &objects(&ray, pods, status));
+    let progress = |pods: Vec<Pod>, status: Value| progress_of(&ray, &objects(&ray, pods, status));
     let initializing = objects(&ray, up(), json!({"jobDeploymentStatus": "Initializing"}));
-    assert_eq!(progress::of(&ray, &initializing), Progress::Starting);
+    assert_eq!(progress_of(&ray, &initializing), Progress::Starting);
     // The wait has a limit, because Ray's dashboard may never respond.
     let (_, limit) = waiting(&ray_order(), &ray, &initializing);
-    assert_eq!(limit, Some(Limit::of_class(Patience::Error, FailureClass::Infrastructure)));
+    assert_eq!(limit, Some(Limit::with_class(Patience::Error, FailureClass::Infrastructure)));
     assert_eq!(progress(up(), json!({"jobDeploymentStatus": "Running"})), Progress::Running);
     let done = json!({"jobDeploymentStatus": "Complete", "jobStatus": "SUCCEEDED"});
     assert_eq!(progress(vec![], done), Progress::Ended(AttemptState::Succeeded));
@@ -302,7 +341,7 @@ fn wait_reason_names_unresponsive_operator() {
     let waits = |order: &LaunchOrder, status: Value| {
         let manifests = made(order.clone());
         let (text, limit) = waiting(order, &manifests, &objects(&manifests, vec![], status));
-        assert_eq!(limit, Some(Limit::of_class(Patience::Controller, FailureClass::Infrastructure)), "{text}");
+        assert_eq!(limit, Some(Limit::with_class(Patience::Controller, FailureClass::Infrastructure)), "{text}");
         text
     };
     for (order, begins) in
@@ -320,7 +359,7 @@ fn spark_progress_follows_application_state() {
     let spark = made(spark());
     let state = |name: &str| json!({"applicationState": {"state": name, "errorMessage": "it said"}});
     let up = || vec![pod("d", "driver", running()), pod("e", "executors", running())];
-    let progress = |pods: Vec<Pod>, status: Value| progress::of(&spark, &objects(&spark, pods, status));
+    let progress = |pods: Vec<Pod>, status: Value| progress_of(&spark, &objects(&spark, pods, status));
     assert_eq!(progress(up(), state("SUBMITTED")), Progress::Starting);
     assert_eq!(progress(up(), state("RUNNING")), Progress::Running);
     assert_eq!(progress(vec![], state("COMPLETED")), Progress::Ended(AttemptState::Succeeded));
@@ -334,8 +373,8 @@ fn spark_progress_follows_application_state() {
 #[test]
 fn spark_progress_without_operator_follows_pods() {
     let spark = made_by(spark(), SparkSubmitter::Agent);
-    let name = spark.driver().unwrap().name.clone();
-    let progress = |pods: Vec<Pod>| progress::of(&spark, &objects(&spark, pods, json!({})));
+    let name = spark.own_pod().unwrap().name.clone();
+    let progress = |pods: Vec<Pod>| progress_of(&spark, &objects(&spark, pods, json!({})));
     let driver = |mut status: Value| {
         status["containerStatuses"][0]["name"] = json!("spark-kubernetes-driver");
         pod(&name, "driver", status)
@@ -379,7 +418,7 @@ fn token_secret_names_are_derivable() {
     let made = laid_out(&order, SparkSubmitter::Operator);
     let named: Vec<&String> = made.tokens.iter().map(|secret| &secret.name).collect();
     // The Secrets' names follow from the order, and from the metadata of any other object.
-    assert_eq!(ObjectScope::of(&order).secrets.iter().collect::<Vec<_>>(), named);
+    assert_eq!(ObjectScope::for_order(&order).secrets.iter().collect::<Vec<_>>(), named);
     for manifest in made.objects.iter().chain(&made.samples) {
         let metadata = serde_json::from_value(manifest.object["metadata"].clone()).unwrap();
         assert_eq!(workload_of(&metadata), Some(order.key.clone()), "{}", manifest.name);
@@ -389,7 +428,7 @@ fn token_secret_names_are_derivable() {
 
 #[test]
 fn owners_are_found_by_kind_and_name() {
-    let seen = super::observed::ObservedObjects::default();
+    let seen = ObservedObjects::default();
     let attempt = "00000000-0000-0000-0000-00000000000a-1".parse().unwrap();
     seen.put(attempt, ObservedObject::Owner(Kind::Job, "j".to_owned(), json!({"status": 1})));
     assert_eq!(seen.objects(attempt).owner(Kind::Job, "j"), Some(&json!({"status": 1})));
@@ -404,7 +443,7 @@ fn fenced_exit_is_infrastructure_failure() {
         let status = json!({"phase": "Failed", "containerStatuses": [{
             "name": container, "image": "", "imageID": "", "ready": false, "restartCount": 0, "state": {"terminated": end},
         }]});
-        match failure::of_pod(&pod("p", "workers", status)) {
+        match failure::pod_failure(&pod("p", "workers", status)) {
             Some(AttemptState::Failed { class, message, .. }) => (class, message),
             other => panic!("{other:?}"),
         }

@@ -7,10 +7,10 @@ use protocol::ids::CommandNumber;
 use serde_json::json;
 use tokio::sync::mpsc;
 
-use super::super::KubernetesRuntime;
-use super::super::settings::KubernetesSettings;
 use super::api_server::ApiServer;
 use super::order;
+use crate::runtime::KubernetesRuntime;
+use crate::runtime::settings::KubernetesSettings;
 
 #[tokio::test]
 async fn control_plane_namespaces_reject_jobs() {

@@ -14,14 +14,14 @@ use protocol::ids::{AttemptId, CommandNumber};
 use protocol::log_lines::format_time_ns;
 use tokio::sync::mpsc;
 
-use super::super::KubernetesRuntime;
-use super::super::labels::{ATTEMPT, CLUSTER, MANAGED_BY, MANAGER};
-use super::super::logs::Copier;
-use super::super::records::{AttemptRecord, Launch};
-use super::super::shared::AttemptHandle;
 use super::api_server::ApiServer;
 use super::job_logs::rest_of;
 use super::*;
+use crate::kube::labels::{ATTEMPT, CLUSTER, MANAGED_BY, MANAGER};
+use crate::runtime::KubernetesRuntime;
+use crate::runtime::context::shared::AttemptHandle;
+use crate::runtime::logs::copier::Copier;
+use crate::runtime::records::{AttemptRecord, Launch};
 
 const SECOND_NS: u64 = 1_000_000_000;
 /// A kubelet writes its errors into the body, without a time or a newline.
@@ -78,7 +78,7 @@ impl MeshedPod {
         );
         let attempt = order.attempt;
         let launch = Launch { number: CommandNumber(1), order, devices: Devices::default() };
-        runtime.shared.records.create(&AttemptRecord::of(&launch, &LaunchContext::default())).await.unwrap();
+        runtime.shared.records.create(&AttemptRecord::for_launch(&launch, &LaunchContext::default())).await.unwrap();
         runtime.shared.reserve(attempt, || AttemptHandle::new(AttemptState::Running));
         let pod = Self { server, runtime, attempt, started, file, _folder: folder };
         pod.set_state("Running", json!({"running": {"startedAt": started.to_string()}}));

@@ -11,11 +11,12 @@ use protocol::resources::Span;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
-use super::super::KubernetesRuntime;
-use super::super::records::encoding::StoredRecord;
-use super::super::settings::KubernetesSettings;
 use super::api_server::ApiServer;
-use super::{SparkSubmitter, order};
+use super::order;
+use crate::runtime::KubernetesRuntime;
+use crate::runtime::records::encoding::StoredRecord;
+use crate::runtime::records::launch_context::SparkSubmitter;
+use crate::runtime::settings::KubernetesSettings;
 
 /// A time in which the runtime would have acted, and in which it searches for orphans several
 /// times.
@@ -156,7 +157,7 @@ fn record_from_0_1_0_round_trips() {
     assert_eq!(record.devices.of(&"workers".parse().unwrap(), 1), [4, 5]);
     assert_eq!(record.size.as_ref().unwrap().members.len(), 1);
     assert!(record.outcome.as_ref().unwrap().late && !record.gang_devices.is_empty());
-    assert_eq!(StoredRecord::of(&record).decode().unwrap(), record);
+    assert_eq!(StoredRecord::from_record(&record).decode().unwrap(), record);
 }
 
 #[tokio::test]

@@ -5,15 +5,16 @@ use protocol::ids::UnixMs;
 use protocol::progress::{JobProgress, JobVerdict};
 use protocol::workload::RESTART_ANNOTATION;
 
-use super::super::departed::DepartedPod;
-use super::super::pods::name_of;
-use super::super::run_policy::ledger::JobLedger;
-use super::super::run_policy::rules::{JobRules, Retrier};
-use super::super::run_policy::slots::{hold_replacements, surplus_members};
-use super::super::run_policy::status::JobStatus;
-use super::super::run_policy::tally::Tally;
-use super::super::run_policy::waits as job_waits;
 use super::*;
+use crate::runtime::kinds;
+use crate::runtime::kinds::job::independent;
+use crate::runtime::objects::departed::DepartedPod;
+use crate::runtime::objects::pods::name_of;
+use crate::runtime::run_policy::ledger::JobLedger;
+use crate::runtime::run_policy::rules::{JobRules, Retrier};
+use crate::runtime::run_policy::slots::{hold_replacements, surplus_members};
+use crate::runtime::run_policy::status::JobStatus;
+use crate::runtime::run_policy::tally::Tally;
 
 fn job(restart: &str, mut spec: Value) -> LaunchOrder {
     let members = spec["parallelism"].as_u64().unwrap_or(1) as u32;
@@ -45,7 +46,7 @@ fn on_eviction(action: &str) -> Value {
 }
 
 fn rules(order: &LaunchOrder) -> JobRules {
-    JobRules::clone(&Gang::of(order).job.unwrap())
+    JobRules::clone(&kinds::gang_for(order).job.unwrap())
 }
 
 fn spec_of(order: &LaunchOrder) -> Value {
@@ -222,7 +223,7 @@ fn first_failed_rank_decides_the_verdict() {
     let policy = json!({"rules": [on_exit("Ignore", "In", 75), on_exit("FailJob", "NotIn", 1), on_eviction("Count")]});
     let rules = rules(&job("together", json!({"parallelism": 2, "completions": 2, "podFailurePolicy": policy})));
     let end = |pods: &[&Pod], class| {
-        let mut ledger = JobLedger::of_first_failure(&rules, pods);
+        let mut ledger = JobLedger::after_first_failure(&rules, pods);
         let state = ledger.conclude(failure::failed(class, ""), Retrier::Coordinator);
         (class_of(state), ledger.progress.failed, ledger.progress.verdict)
     };
@@ -271,9 +272,9 @@ fn retries_and_working_pods_are_not_stuck() {
         let rules = rules(&sweep(spec.clone()));
         let manifests = made(sweep(spec));
         let objects = objects(&manifests, pods, json!({}));
-        let mut waits = job_waits::of(&rules, &manifests, &objects, &NodeTroubles::new(), &[]);
-        job_waits::allow_restarts(&mut waits, &rules);
-        job_waits::weigh_limits(&mut waits, &rules, &objects, &NodeTroubles::new());
+        let mut waits = independent::find_waits(&rules, &manifests, &objects, &NodeTroubles::new(), &[]);
+        independent::allow_restarts(&mut waits, &rules);
+        independent::weigh_limits(&mut waits, &rules, &objects, &NodeTroubles::new());
         waits.iter().filter_map(waits::Wait::patience).collect::<Vec<_>>()
     };
     assert_eq!(limits(json!({"backoffLimit": 9}), vec![ended(0, 1, 1)]), [Patience::BackOff]);
@@ -290,7 +291,7 @@ fn ranks_that_fail_after_their_leader_keep_its_success() {
         "podFailurePolicy": {"rules": [on_exit("FailJob", "In", 42)]},
     });
     let rules = rules(&job("together", spec));
-    let success = |pods: [Pod; 2]| JobLedger::of_earlier_success(&rules, &pods.each_ref());
+    let success = |pods: [Pod; 2]| JobLedger::after_earlier_success(&rules, &pods.each_ref());
     let mut ledger = success([ended(0, 1, 0), ended(1, 1, 1)]).unwrap();
     assert_eq!(ledger.conclude(failure::failed(FailureClass::User, ""), rules.retrier), AttemptState::Succeeded);
     assert_eq!((ledger.progress.succeeded, ledger.progress.verdict), (1, Some(JobVerdict::SuccessPolicy)));

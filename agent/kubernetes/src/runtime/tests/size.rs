@@ -7,10 +7,11 @@ use k8s_openapi::api::core::v1::Pod;
 use protocol::ids::{CommandNumber, GroupName, NodeName};
 use serde_json::{Value, json};
 
-use super::super::manifests::{pods_named_for_deletion, resized_cluster};
-use super::super::records::AttemptRecord;
-use super::super::records::size::{AttemptSize, WorkerTarget, WorkerWait};
-use super::{SparkSubmitter, laid_out, order, running};
+use super::{laid_out, order, running};
+use crate::runtime::kinds::ray::resized_cluster::{pods_named_for_deletion, resized_cluster};
+use crate::runtime::records::AttemptRecord;
+use crate::runtime::records::launch_context::SparkSubmitter;
+use crate::runtime::records::size::{AttemptSize, WorkerTarget, WorkerWait};
 
 fn workers() -> GroupName {
     GroupName::new("workers").unwrap()

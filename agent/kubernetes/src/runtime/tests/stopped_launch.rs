@@ -11,9 +11,9 @@ use protocol::ids::CommandNumber;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
-use super::super::KubernetesRuntime;
 use super::api_server::ApiServer;
 use super::*;
+use crate::runtime::KubernetesRuntime;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 

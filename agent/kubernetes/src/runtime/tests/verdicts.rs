@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use protocol::incident::{IncidentKind, NodeIncident};
 
-use super::super::observed::{ObservedObjects, trimmed};
-use super::super::verdict::{Evidence, Verdict};
 use super::*;
 use crate::kube::NodeHealth;
+use crate::runtime::judge::verdict::{Evidence, Verdict};
+use crate::runtime::kinds;
+use crate::runtime::observe::store::ObservedObjects;
+use crate::runtime::observe::watched::trimmed;
 
 const AT: &str = "2026-01-01T00:00:00Z";
 
@@ -41,7 +43,7 @@ fn exit() -> AttemptState {
 }
 
 fn judge(order: &LaunchOrder, objects: &AttemptObjects, nodes: &NodeTroubles, max_age: Duration) -> Verdict {
-    Evidence { gang: &Gang::of(order), objects, nodes, max_age }.judge(&exit())
+    Evidence { gang: &kinds::gang_for(order), objects, nodes, max_age }.judge(&exit())
 }
 
 fn of_batch(states: Vec<Pod>) -> Verdict {
@@ -133,7 +135,7 @@ fn only_needed_members_interrupt_a_gang() {
         (spark(), "executors", false, false),
     ] {
         let is_interrupted = |objects: &AttemptObjects, nodes: &NodeTroubles| {
-            Evidence { gang: &Gang::of(&order), objects, nodes, max_age: Duration::MAX }.interruption().is_some()
+            Evidence { gang: &kinds::gang_for(&order), objects, nodes, max_age: Duration::MAX }.interruption().is_some()
         };
         let with = |status| objects(&made(order.clone()), vec![pod("p", group, status)], json!({}));
         assert_eq!(is_interrupted(&with(running()), &notice), by_notice, "{group}");
@@ -148,7 +150,7 @@ fn deleted_rank_that_exits_with_zero_ends_the_attempt() {
     let interruption = |members, states| {
         let order = batch_order(members);
         let objects = &after(&order, states);
-        Evidence { gang: &Gang::of(&order), objects, nodes: &NodeTroubles::new(), max_age: Duration::MAX }
+        Evidence { gang: &kinds::gang_for(&order), objects, nodes: &NodeTroubles::new(), max_age: Duration::MAX }
             .interruption()
     };
     let done = || pod("p", "workers", exited(0, "Completed", AT));
@@ -167,5 +169,8 @@ fn earlier_sidecar_crash_is_not_blamed() {
     let spec =
         json!({"containers": [{"name": "main"}], "initContainers": [{"name": "logs", "restartPolicy": "Always"}]});
     pod.spec = serde_json::from_value(spec).unwrap();
-    assert_eq!(failure::of_pod(&trimmed(pod)), Some(failure::user("container main of pod p exited with 3".into(), 3)));
+    assert_eq!(
+        failure::pod_failure(&trimmed(pod)),
+        Some(failure::user("container main of pod p exited with 3".into(), 3))
+    );
 }

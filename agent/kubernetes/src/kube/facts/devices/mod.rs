@@ -1,7 +1,6 @@
 //! The DRA devices of all drivers as counted resources, one for each DeviceClass. A count is an upper bound: the
 //! selectors and constraints of single requests are left to the scheduler's plugin DynamicResources.
 
-mod cel;
 mod objects;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,8 +1,8 @@
 //! The parts of slices, classes, claims and templates that are kept. Pure functions of the object.
 
+use protocol::kubernetes::cel::{Attributes, Selector};
 use serde_json::Value;
 
-use super::cel::{Attributes, Selector};
 use crate::kube::dra::{ClaimObject, DRIVER, SliceObject, TaintRule, excluding_taint};
 use crate::kube::facts::Ownership;
 use crate::kube::facts::json::{items, text};

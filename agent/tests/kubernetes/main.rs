@@ -23,6 +23,7 @@ mod runtime_names;
 mod runtime_operators;
 mod runtime_sizes;
 mod runtime_storms;
+mod runtime_upgrade;
 mod runtime_waits;
 mod runtime_world;
 mod schemas;
@@ -60,6 +61,7 @@ const TESTS: &[(&str, Test)] = &[
     (SCHEMAS, |b| Box::pin(schemas::are_classified(b))),
     (OPERATORS, |b| Box::pin(runtime_operators::kinds(b))),
     (NAMES, |b| Box::pin(runtime_names::names(b))),
+    ("runtime_upgrade::attempts_of_last_release_are_left_unchanged", |b| Box::pin(runtime_upgrade::take_over(b))),
     (ELASTIC, |b| Box::pin(runtime_sizes::elastic(b))),
 ];
 

@@ -43,7 +43,8 @@ pub async fn of_ray(binaries: Arc<Binaries>) -> anyhow::Result<()> {
     let client = &plane.client();
     plane.serve(&binaries.operators_resources()?).await?;
     until("the kinds are known", async || Ok(are_known(client).await.then_some(()))).await?;
-    let scenarios: [Scenario<'_>; 3] = [
+    let scenarios: [Scenario<'_>; 4] = [
+        ("deleted head", Box::pin(the_head_is_deleted(client))),
         ("silent operator", Box::pin(an_operator_does_nothing(client))),
         ("replaced worker", Box::pin(a_replaced_worker_gets_no_node(client))),
         ("evicted worker", Box::pin(a_job_fails_for_its_worker(client))),
@@ -226,4 +227,16 @@ async fn a_job_fails_for_its_worker(client: &Client) -> anyhow::Result<()> {
     let failed = json!({"jobDeploymentStatus": "Failed", "jobStatus": "FAILED", "reason": "AppFailed"});
     say(client, &gang.order, &kind("RayJob"), failed).await?;
     gang.ends_by(1, IncidentKind::Disruption).await
+}
+
+async fn the_head_is_deleted(client: &Client) -> anyhow::Result<()> {
+    let (mut gang, _) = running_ray(client, 154).await?;
+    // Without a finalizer, kwok removes the failed pod before the agent has judged it.
+    let with_finalizers = |names: &[&str]| kube::api::Patch::Merge(json!({"metadata": {"finalizers": names}}));
+    gang.pods().patch("head", &Default::default(), &with_finalizers(&["example.org/test"])).await?;
+    gang.pods().delete("head", &Default::default()).await?;
+    gang.exit(0, 137).await?;
+    gang.grace_period(1).await?;
+    gang.pods().patch("head", &Default::default(), &with_finalizers(&[])).await?;
+    fails(&mut gang, FailureClass::Infrastructure, "was deleted by somebody else").await
 }

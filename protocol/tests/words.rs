@@ -55,8 +55,8 @@ fn amounts_parse_or_suggest_valid_format() {
     assert_eq!("2T".parse(), Ok(DataSize(1_907_349)));
     for bad in [
         "16",
-        "16gb",
-        "16GB",
+        "16m",
+        "16B",
         "16K",
         "99999999999999999P",
         "18014398509481984Pi",

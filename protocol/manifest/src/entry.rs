@@ -34,9 +34,15 @@ impl Entry {
         let Metadata { name, namespace, labels, mut annotations, .. } = old.metadata.clone();
         // kubectl would take the copy for the object of the same file.
         annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
+        annotations.remove(protocol::api::REPLACED_ANNOTATION);
         let prefix = NamePrefix::resembling(annotations.entry(ORIGINAL.into()).or_insert_with(|| name.to_string()));
         let metadata = Metadata { labels, annotations, ..Metadata::named(name, namespace) };
+        let task = old.status.as_ref().and_then(|status| status.task_of.clone());
         let mut workload = WorkloadObject { metadata, status: None, ..old };
+        if let Some(task) = task {
+            workload.spec.set_parameters(&task.parameters);
+            workload.metadata.set_commit(task.commit.as_deref());
+        }
         workload.spec.hold = false;
         Self { workload, prefix: Some(prefix), warnings: vec![] }
     }

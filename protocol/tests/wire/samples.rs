@@ -79,7 +79,7 @@ pub fn specs() -> Vec<(&'static str, WorkloadSpec)> {
         retries: RetrySpec { limit: 3, backoff: Span(30_000) },
         env: [("A".to_owned(), "ä".to_owned())].into(),
         working_dir: Some("/home/me".into()),
-        depends_on: vec![Dependency { workload: WorkloadName::new("prepare").unwrap() }],
+        depends_on: vec![Dependency::on_success(WorkloadName::new("prepare").unwrap())],
         expected_duration: Some(Span(6 * 3_600_000)),
         checkpoint_interval: Some(Span(900_000)),
         idle_timeout: Some(Span(1_800_000)),

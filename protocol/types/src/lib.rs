@@ -16,6 +16,7 @@ pub mod codec;
 pub mod control;
 pub mod data;
 pub mod errors;
+pub mod failure;
 pub mod identity;
 pub mod ids;
 pub mod incident;

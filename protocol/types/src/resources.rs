@@ -196,8 +196,14 @@ const BYTES: [(&str, u64); 10] = [
 
 /// Parses an amount with its unit. Returns MiB.
 fn mib(text: &str) -> Option<u64> {
-    let (milli, bytes) =
-        BYTES.iter().find_map(|(unit, bytes)| Some((thousandths(text.strip_suffix(unit)?)?, *bytes)))?;
+    let (number, unit) = text.split_at(text.find(|letter: char| letter.is_ascii_alphabetic())?);
+    let milli = thousandths(number.trim_end())?;
+    // With a B, as in GB or gib, the case doesn't matter. Without one, Kubernetes reads `m` as a thousandth.
+    let is_unit = |known: &str| match unit.strip_suffix(['B', 'b']) {
+        Some(prefix) => prefix.eq_ignore_ascii_case(known),
+        None => unit == known,
+    };
+    let &(_, bytes) = BYTES.iter().find(|(known, _)| is_unit(known))?;
     // The product is below 2^64 * 2^50. It is rounded up, so that a request never gets smaller.
     let mib = (u128::from(milli) * u128::from(bytes)).div_ceil(1000 << 20);
     // The thousandths of an amount must fit into 64 bits, like those of all others.
@@ -290,10 +296,24 @@ impl Span {
 impl FromStr for Span {
     type Err = BadAmount;
     fn from_str(text: &str) -> Result<Self, BadAmount> {
-        humantime::parse_duration(text).ok().and_then(|d| u64::try_from(d.as_millis()).ok()).map(Span).ok_or(
-            BadAmount { of: "time", text: text.into(), expected: "a number and its unit, such as 30s, 5m or 6h" },
-        )
+        let (ms, expected) = if text.contains(':') {
+            (clock_ms(text), "hours, minutes and seconds, such as 1:30:00, or units, such as 1h30m")
+        } else {
+            let duration = humantime::parse_duration(text).ok();
+            let ms = duration.and_then(|duration| u64::try_from(duration.as_millis()).ok());
+            (ms, "a number and its unit, such as 30s, 5m or 6h")
+        };
+        ms.map(Span).ok_or(BadAmount { of: "time", text: text.into(), expected })
     }
+}
+
+/// Parses `HOURS:MINUTES:SECONDS`, which may follow `DAYS-`. With only two parts, Slurm reads minutes and seconds where
+/// many people mean hours and minutes.
+fn clock_ms(text: &str) -> Option<u64> {
+    let (days, clock) = text.split_once('-').unwrap_or(("0", text));
+    let parts = std::iter::once(days).chain(clock.split(':')).map(|part| part.parse::<u32>().ok().map(u64::from));
+    let [days, hours, minutes @ 0..60, seconds @ 0..60] = parts.collect::<Option<Vec<_>>>()?[..] else { return None };
+    Some((((days * 24 + hours) * 60 + minutes) * 60 + seconds) * 1000)
 }
 
 impl fmt::Display for Span {

@@ -1,6 +1,10 @@
 //! Decoding of text files. A byte-order mark tells the encoding, and lines may end with `\n`,
 //! `\r\n` or `\r`.
 
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Deserializer};
+
 /// A file that isn't valid text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("it is not {encoding} text: save the file as UTF-8")]
@@ -24,6 +28,11 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, NotText> {
     };
     let text = text.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(text);
     Ok(if text.contains('\r') { text.replace("\r\n", "\n").replace('\r', "\n") } else { text })
+}
+
+/// Reads a mapping whose entries may all be commented out, which leaves YAML's null.
+pub(crate) fn map_or_null<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<String, String>, D::Error> {
+    Ok(Option::deserialize(from)?.unwrap_or_default())
 }
 
 fn utf16(bytes: &[u8], from_bytes: fn([u8; 2]) -> u16) -> Result<String, NotText> {

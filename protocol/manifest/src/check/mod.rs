@@ -10,6 +10,7 @@ mod ray;
 mod schema;
 mod spark;
 mod template;
+mod variables;
 
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{ConfigMap, Service};
@@ -101,7 +102,8 @@ pub fn problems(spec: &WorkloadSpec) -> Vec<SpecError> {
 /// Returns warnings about fields of a specification that have no effect, or an unexpected one.
 pub fn warnings(spec: &WorkloadSpec) -> Vec<SpecError> {
     let of_template = spec.pod_template.iter().flat_map(|template| template.warnings());
-    spark::warnings(spec).chain(launcher::warnings(spec)).chain(of_template).chain(small_shared_memory(spec)).collect()
+    let of_framework = spark::warnings(spec).chain(launcher::warnings(spec));
+    of_framework.chain(of_template).chain(small_shared_memory(spec)).chain(variables::warnings(spec)).collect()
 }
 
 /// Warns of a Job whose GPUs would have to talk through Kubernetes' default `/dev/shm`. Its pods are not

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::reasons::Grouped;
 use crate::ids::{ClusterName, Uid, WorkloadName};
-use crate::workload::IndexSet;
+use crate::workload::{IndexSet, Parameters, SpecChanges};
 
 /// The state of a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -102,6 +102,12 @@ pub struct TaskOf {
     pub workload: WorkloadName,
     /// The task's index.
     pub index: u32,
+    /// The task's variables from `spec.array.parameters`.
+    #[serde(default, skip_serializing_if = "Parameters::is_empty")]
+    pub parameters: Parameters,
+    /// The git commit of the task's code.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
 }
 
 /// The progress of a Job, over all its attempts and tasks.
@@ -137,6 +143,9 @@ pub struct TaskSummary {
     pub exit_code: Option<i32>,
     /// The reason for its state, in one sentence.
     pub message: String,
+    /// The task's variables from `spec.array.parameters`.
+    #[serde(default, skip_serializing_if = "Parameters::is_empty")]
+    pub parameters: Parameters,
 }
 
 /// The body of `POST …/rerun`.
@@ -149,6 +158,9 @@ pub struct RerunRequest {
     /// A UUID that makes the request safe to repeat.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request_id: Option<Uid>,
+    /// Corrections for these tasks. They add to those of earlier reruns.
+    #[serde(skip_serializing_if = "SpecChanges::is_empty")]
+    pub changes: SpecChanges,
 }
 
 /// The response to a [`RerunRequest`].

@@ -508,6 +508,17 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 impl PoolSpec {
+    /// Formats the amounts that its quotas of GPUs have in one field, such as `64, 48 H100`. `None` if they have none.
+    pub fn describe_gpus(&self, field: impl Fn(&Quota) -> Option<u64>) -> Option<String> {
+        let describe = |(resource, quota): (&Resource, &Quota)| match resource {
+            Resource::Gpu => Some(resource.show(field(quota)?)),
+            Resource::Model(model) => Some(format!("{} {model}", resource.show(field(quota)?))),
+            _ => None,
+        };
+        let amounts = Vec::from_iter(self.resources.0.iter().filter_map(describe));
+        (!amounts.is_empty()).then(|| amounts.join(", "))
+    }
+
     /// Returns all errors that can be found without other pools.
     pub fn problems(&self) -> Vec<SpecError> {
         let mut found = crate::budget::problems(&self.budgets);

@@ -3,7 +3,9 @@
 use record::Record;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
+use super::Parameters;
 use super::{IndexSet, NativeManifest, RESTART_ANNOTATION, Restart, RetrySpec, RunPolicy, WorkloadSpec};
 use crate::ids::{Uid, WorkloadName};
 
@@ -25,6 +27,16 @@ pub struct ArraySpec {
     #[n(2, default, level = 8)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_failed: Option<u32>,
+    /// A set of variables for each task: the first for index 0, the second for index 1, and so on.
+    #[n(3, default, critical, level = 8)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub parameters: Arc<Vec<Parameters>>,
+}
+
+impl From<IndexSet> for ArraySpec {
+    fn from(indexes: IndexSet) -> Self {
+        Self { indexes, parallelism: None, max_failed: None, parameters: Arc::default() }
+    }
 }
 
 /// Identifies a task of an array, or an index of a Job that runs by itself.
@@ -84,6 +96,7 @@ impl WorkloadSpec {
                 format!("{tasks} tasks; at most {MAX_TASKS} are allowed: submit several arrays"),
             ),
         }
+        array.check_parameters(bad);
         if array.parallelism == Some(0) {
             bad("spec.array.parallelism".into(), "it is 0: set how many tasks may run at once, or leave it out".into());
         }

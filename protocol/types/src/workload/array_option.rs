@@ -39,7 +39,7 @@ impl FromStr for ArraySpec {
                 return Err(BadArray::TooLarge);
             }
         }
-        Ok(Self { indexes: indexes.into_iter().collect(), parallelism: limit.map(NonZeroU32::get), max_failed: None })
+        Ok(Self { parallelism: limit.map(NonZeroU32::get), ..Self::from(IndexSet::from_iter(indexes)) })
     }
 }
 

@@ -25,9 +25,11 @@ impl WorkloadSpec {
             return found;
         }
         self.check_texts(&mut bad);
-        if self.code.is_some() && self.working_dir.is_some() {
-            bad("spec.workingDir".into(), "spec.code is the working directory: leave one of them out".into());
+        let leaves_code = |folder: &str| folder.starts_with('/') || folder.split('/').any(|step| step == "..");
+        if self.folder_in_code().is_some_and(leaves_code) {
+            bad("spec.workingDir".into(), "with spec.code, write a relative path within the code, such as src".into());
         }
+        self.check_setup(&mut bad);
         if self.code.as_deref() == Some("") {
             bad("spec.code".into(), "it is empty: name a directory, such as .".into());
         }
@@ -144,7 +146,7 @@ impl WorkloadSpec {
             bad("spec.dependsOn".into(), format!("{} workloads; at most {MAX_DEPENDENCIES} are allowed", all.len()));
         }
         for (i, dependency) in all.iter().enumerate() {
-            if all[..i].contains(dependency) {
+            if all[..i].iter().any(|other| other.workload == dependency.workload) {
                 bad(format!("spec.dependsOn[{i}]"), format!("{} is listed twice: once is enough", dependency.workload));
             }
         }
@@ -172,6 +174,7 @@ impl WorkloadSpec {
         };
         self.env.iter().for_each(|(name, value)| check(format_args!("spec.env[{name:?}]"), value));
         self.working_dir.iter().for_each(|dir| check(format_args!("spec.workingDir"), dir));
+        self.setup.iter().for_each(|setup| check(format_args!("spec.setup"), setup));
         self.code.iter().for_each(|code| check(format_args!("spec.code"), code));
         if let Some(hook) = self.section_hook() {
             hook.visit_texts(self, &mut check);

@@ -34,12 +34,19 @@ pub enum Feature {
     Topology,
     /// `spec.placement.spot`.
     Spot,
+    /// `spec.setup`.
+    #[n(11, level = 8)]
+    Setup,
+    /// `spec.workingDir` together with `spec.code`.
+    #[n(12, level = 8)]
+    FolderInCode,
 }
 
 impl Feature {
     /// Describes the clusters that support it.
     pub fn supported_by(self) -> &'static str {
         match self {
+            Feature::Setup | Feature::FolderInCode => "a cluster with an agent of 0.4.0 or later",
             Feature::Code => "a cluster with an agent of 0.3.0 or later, which in Kubernetes needs --guard-image",
             Feature::Launcher | Feature::Arrays | Feature::RayJob | Feature::Topology | Feature::Spot => {
                 "a cluster with an agent of 0.3.0 or later"
@@ -63,6 +70,8 @@ impl fmt::Display for Feature {
             Feature::ResourceClaims => "resourceClaims",
             Feature::Arrays => "spec.array",
             Feature::Code => "spec.code",
+            Feature::Setup => "spec.setup",
+            Feature::FolderInCode => "spec.workingDir within spec.code",
             Feature::RayJob => "spec.ray.job",
             Feature::SparkSubmit => "spark-submit",
             Feature::Topology => "spec.placement.topology",
@@ -107,6 +116,12 @@ pub struct Features {
     /// [`Feature::Spot`].
     #[n(10, default, level = 7)]
     pub spot: bool,
+    /// [`Feature::Setup`].
+    #[n(11, default, level = 8)]
+    pub setup: bool,
+    /// [`Feature::FolderInCode`].
+    #[n(12, default, level = 8)]
+    pub folder_in_code: bool,
 }
 
 impl Features {
@@ -123,6 +138,8 @@ impl Features {
         spark_submit: false,
         topology: true,
         spot: true,
+        setup: true,
+        folder_in_code: true,
     };
     /// What a Kubernetes cluster supports.
     pub const OF_KUBERNETES: Self = Self {
@@ -137,7 +154,15 @@ impl Features {
         spark_submit: true,
         topology: true,
         spot: true,
+        setup: true,
+        folder_in_code: true,
     };
+
+    /// Returns the features that the log can hold below feature level 8.
+    #[must_use]
+    pub const fn before_level_8(self) -> Self {
+        Self { setup: false, folder_in_code: false, ..self }
+    }
 
     /// Returns the first of these features that is not supported.
     pub fn first_missing_in(self, supported: Self) -> Option<Feature> {
@@ -151,6 +176,8 @@ impl Features {
             (Feature::RayJob, self.ray_job && !supported.ray_job),
             (Feature::SparkSubmit, self.spark_submit && !supported.spark_submit),
             (Feature::Topology, self.topology && !supported.topology),
+            (Feature::Setup, self.setup && !supported.setup),
+            (Feature::FolderInCode, self.folder_in_code && !supported.folder_in_code),
             (Feature::Spot, self.spot && !supported.spot),
             (Feature::RunPolicy, self.run_policy && !supported.run_policy),
         ]
@@ -172,6 +199,8 @@ impl WorkloadSpec {
             arrays: self.array.is_some() || self.is_of_task,
             run_policy: self.run_policy().is_some_and(|policy| policy.needs_support),
             code: self.code.is_some(),
+            setup: self.setup.is_some(),
+            folder_in_code: self.folder_in_code().is_some(),
             ray_job: self.ray_job().is_some(),
             spark_submit: self.is_from_spark_submit(),
             topology: self.placement.topology.is_required(),

@@ -3,10 +3,13 @@
 
 mod array;
 mod array_option;
+mod changes;
 mod check;
 mod clusters;
 mod companions;
 mod controls;
+mod data_need;
+mod dependency;
 mod features;
 mod gang;
 mod grace;
@@ -15,7 +18,9 @@ mod launcher;
 mod models;
 mod native;
 mod object_name;
+mod parameters;
 mod placement;
+mod program;
 mod ray_job;
 mod ray_version;
 mod schedule;
@@ -33,8 +38,7 @@ use record::Record;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::data::{DataKey, DataUri};
-use crate::ids::{DataName, GroupName, WorkloadName};
+use crate::ids::GroupName;
 use crate::kubernetes::PodConstraints;
 use crate::pool::PoolPath;
 use crate::resources::{Cpu, Gpus, Memory, Resources, Span};
@@ -42,12 +46,15 @@ use crate::sku::Sku;
 
 pub use array::{ArraySpec, MAX_TASKS, Task};
 pub use array_option::BadArray;
+pub use changes::{ChangeError, SpecChanges};
 pub use clusters::ClusterSpec;
 pub use companions::{
     CHANNEL_TEMPLATE, COMPUTE_DOMAIN_API, Companion, CompanionKind, MAX_COMPANION_BYTES, MAX_COMPANIONS,
     ONLY_CLUSTER_IP, companions_too_large, is_exposed,
 };
 pub use controls::Controls;
+pub use data_need::DataNeed;
+pub use dependency::{AwaitedOutcome, Dependency};
 pub use features::{Feature, Features};
 pub use grace::{GRACE_PERIOD, GRACE_VARIABLE, MAX_GRACE_PERIOD};
 pub use indexes::{BadIndexes, IndexSet};
@@ -61,7 +68,9 @@ pub use native::{
 };
 pub use native::{Reference, References, SPARK_CONF_VOLUME, SPARK_SUBMIT_ANNOTATION};
 pub use object_name::{BadObjectName, check_name_of_kind, check_object_name};
+pub use parameters::{MAX_PARAMETER_BYTES, Parameters, is_variable_name};
 pub use placement::{PlacementSpec, RegionSpec, Spot, Spread, Wanted, ZoneSpec};
+pub use program::{Program, shell_line};
 pub use ray_job::{MAX_RAY_ID, MAX_RAY_PACKAGES, RayJobSpec, is_ray_package};
 pub use ray_version::RAY_WITH_TOKENS;
 pub use schedule::{
@@ -129,13 +138,13 @@ pub struct WorkloadSpec {
     #[serde(default, skip_serializing_if = "is_default")]
     pub retries: RetrySpec,
     /// Environment variables of every member.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(default, deserialize_with = "crate::text::map_or_null", skip_serializing_if = "BTreeMap::is_empty")]
     pub env: BTreeMap<String, String>,
     /// The directory in which commands run, if the runtime can access the submitter's files. The
-    /// process runtime can.
+    /// process runtime can. With `code`, it is a relative path within the code.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub working_dir: Option<String>,
-    /// Workloads in its namespace that must succeed before it is placed.
+    /// Workloads in its namespace that must succeed, or only end, before it is placed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub depends_on: Vec<Dependency>,
     /// The expected run time. Workloads can be backfilled if they end before the waiting gang could
@@ -207,6 +216,11 @@ pub struct WorkloadSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[n(29, default, critical, level = 7)]
     pub code: Option<String>,
+    /// A shell command that each member runs before its own command, such as `pip install -r requirements.txt`. The
+    /// variables that it exports stay set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[n(30, default, critical, level = 8)]
+    pub setup: Option<String>,
     /// True if the coordinator derived it for the tasks of a parent. It is neither stored nor sent.
     #[serde(skip)]
     #[n(skip)]
@@ -225,14 +239,6 @@ pub enum OnClusterLoss {
     /// The attempt ends itself after a while without contact to the coordinators. Then the workload
     /// is started elsewhere.
     Failover,
-}
-
-/// A workload that must succeed first.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Record, JsonSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Dependency {
-    /// Its name, in the same namespace.
-    pub workload: WorkloadName,
 }
 
 /// Whether a running workload may be preempted to free capacity.
@@ -385,51 +391,6 @@ impl GroupSpec {
 
 fn default_group() -> GroupName {
     GroupName::new("workers").expect("a constant name is valid")
-}
-
-/// Data that a workload reads, written as `{name: imagenet}` or `{uri: "s3://corpus/v7"}`.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Record, JsonSchema)]
-#[serde(try_from = "DataNeedFields", into = "DataNeedFields")]
-pub struct DataNeed {
-    /// The data.
-    pub data: DataKey,
-    /// True if the cluster must have a copy. Otherwise clusters with a copy are preferred.
-    pub require: bool,
-}
-
-/// A [`DataNeed`] as it is written in YAML and JSON.
-#[derive(Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct DataNeedFields {
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    name: Option<DataName>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    uri: Option<DataUri>,
-    #[serde(default, skip_serializing_if = "is_default")]
-    require: bool,
-}
-
-impl TryFrom<DataNeedFields> for DataNeed {
-    type Error = &'static str;
-
-    fn try_from(written: DataNeedFields) -> Result<Self, Self::Error> {
-        let data = match (written.name, written.uri) {
-            (Some(name), None) => DataKey::Name(name),
-            (None, Some(uri)) => DataKey::Uri(uri),
-            _ => return Err("set either the `name` of a data location or a `uri`"),
-        };
-        Ok(Self { data, require: written.require })
-    }
-}
-
-impl From<DataNeed> for DataNeedFields {
-    fn from(need: DataNeed) -> Self {
-        let (name, uri) = match need.data {
-            DataKey::Name(name) => (Some(name), None),
-            DataKey::Uri(uri) => (None, Some(uri)),
-        };
-        Self { name, uri, require: need.require }
-    }
 }
 
 /// The policy for retries after a failure.

@@ -17,7 +17,7 @@ impl WorkloadSpec {
         let Some((hook, section)) = self.section_hook().zip(self.section()) else { return vec![] };
         let field = section.groups_field;
         let mut unknown = vec![];
-        for (position, group) in hook.groups_mut(self).into_iter().flatten().enumerate() {
+        for (position, group) in hook.section_mut(self).into_iter().flat_map(|section| section.groups).enumerate() {
             let path = field.entry(position);
             for (index, model) in group.gpu.iter_mut().enumerate() {
                 match model.in_fleet(fleet) {

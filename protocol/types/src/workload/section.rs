@@ -1,4 +1,4 @@
-//! What `spec.batch` and the sections of the other frameworks have in common.
+//! The common parts of `spec.batch` and the sections of the other frameworks.
 
 use std::fmt;
 
@@ -15,6 +15,15 @@ pub(super) struct Section<'a> {
     pub groups_field: GroupsField,
     /// The reason why the groups can't be elastic, or `None` if they can.
     pub why_not_elastic: Option<&'static str>,
+}
+
+/// The parts of a section that can be changed without knowing its framework.
+pub(super) struct SectionMut<'a> {
+    pub image: &'a mut Option<String>,
+    pub head: Option<&'a mut HeadSpec>,
+    pub groups: &'a mut [GroupSpec],
+    /// The words of the command in which `$(NAME)` is replaced.
+    pub words: &'a mut [String],
 }
 
 /// The field with the groups of a section.

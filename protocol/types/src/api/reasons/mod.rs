@@ -7,6 +7,7 @@ mod details;
 mod domains;
 mod excluded_nodes;
 mod grouped;
+mod outline;
 mod scales;
 mod text;
 mod verdict;
@@ -31,8 +32,9 @@ pub use details::WaitDetail;
 pub use domains::DomainShortage;
 pub use excluded_nodes::{ExcludedNodes, Exclusion};
 pub use grouped::Grouped;
+pub use outline::Outline;
 pub use scales::{CLAIM_DIVISOR, FRAGMENT_DIVISOR, data_step};
-pub use text::{largest_share, members, state_text};
+pub use text::{failure_text, largest_share, members, state_text};
 
 /// Why a workload was placed where it is. It is stored with the attempt.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, Record)]

@@ -8,7 +8,10 @@ use super::{
 };
 use crate::capacity::Sharing;
 use crate::control::AttemptState;
+use crate::errors::FailureClass;
+use crate::failure;
 use crate::ids::Zone;
+use crate::ids::{AttemptNumber, ClusterName};
 use crate::pool::{DEFAULT, Resource};
 use crate::resources::{Cpu, Gpus, Memory, Resources};
 use crate::sku::Sku;
@@ -57,7 +60,7 @@ pub fn largest_share(given: &[Sharing]) -> u64 {
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Obstacle::ClusterLost { .. } => f.write_str("no contact for longer than a lease"),
+            Obstacle::ClusterLost { .. } => f.write_str("is unreachable"),
             Obstacle::NoCapacityYet => f.write_str("has not reported its capacity yet"),
             Obstacle::StaleCapacity { age_ms, bound_ms } => {
                 write!(f, "its capacity report is {age_ms} ms old; the limit is {bound_ms} ms")
@@ -104,6 +107,9 @@ impl fmt::Display for Obstacle {
                 let even = if domains.known.is_empty() { "too small, even empty: it " } else { "" };
                 write!(f, "{even}{}", domains.text(*needs, *holds))
             }
+            Obstacle::TooSmall { group, holds: 0, zones, excluded: None, domains: None, .. } => {
+                write!(f, "too small: no node{} has room for one member of group {group}", within(zones))
+            }
             Obstacle::TooSmall { group, needs, holds, spread, zones, excluded, domains: None } => {
                 let (members, apart, within) = (members(*needs), apart(*spread), within(zones));
                 write!(
@@ -135,10 +141,10 @@ impl fmt::Display for Obstacle {
                     None => write!(f, "group {group} needs {needs} x {amount}{apart}{within}; {fits} fit")?,
                 }
                 let held = [
-                    (held_by_ghosts, "blocked by ghost GPUs"),
-                    (held_by_sick, "blocked by sick GPUs"),
+                    (held_by_ghosts, "blocked by unknown processes on GPUs"),
+                    (held_by_sick, "blocked by faulty GPUs"),
                     (held_by_foreign, "used by other pods"),
-                    (held_by_attempts, "used by running attempts"),
+                    (held_by_attempts, "used by running workloads"),
                 ];
                 held.iter().filter(|(n, _)| **n > 0).try_for_each(|(n, by)| write!(f, "; {n} more {by}"))?;
                 excluded.iter().try_for_each(|excluded| write!(f, "; {excluded}"))?;
@@ -266,7 +272,7 @@ impl fmt::Display for WaitCause {
             WaitCause::Impossible => f.write_str("no cluster could hold it, even empty"),
             WaitCause::Backoff { until } => write!(f, "the next attempt starts after {}", until.date()),
             WaitCause::Dependencies { awaited } => {
-                write!(f, "it depends on workloads that have not succeeded: {}", list(awaited, ", "))
+                write!(f, "it waits for its dependencies: {}", list(awaited, ", "))
             }
             WaitCause::Companion { workload, phase: Some(phase) } => {
                 write!(f, "it must run in the same cluster as {workload}, which is {phase} and was never placed")
@@ -298,7 +304,7 @@ impl fmt::Display for WaitCause {
                 let ahead = Grouped(*ahead);
                 write!(f, "{ahead} workloads are ahead and wait for the same capacity, starting with {first}")
             }
-            WaitCause::BeingPlaced => f.write_str("it has been placed; the binding is being committed"),
+            WaitCause::BeingPlaced => f.write_str("it has been placed, and is about to start"),
             WaitCause::Quota(short) => short.fmt(f),
         }
     }
@@ -327,13 +333,13 @@ impl fmt::Display for Shortfall {
             QuotaBound::Entitlement => {
                 write!(
                     f,
-                    "pool {pool} is entitled to {most} {resource} now and uses {held}{kept}; this workload needs {needs}"
+                    "pool {pool} is entitled to {most} {resource} now and uses {held}{kept}, but this workload needs {needs}"
                 )
             }
             QuotaBound::Limit => {
                 write!(
                     f,
-                    "pool {pool} is limited to {most} {resource} and uses {held}{kept}; this workload needs {needs}"
+                    "pool {pool} is limited to {most} {resource} and uses {held}{kept}, but this workload needs {needs}"
                 )
             }
             QuotaBound::Reservation => write!(
@@ -353,19 +359,27 @@ impl fmt::Display for Borrower {
     }
 }
 
-impl fmt::Display for Waiting {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "queued, position {} of {}", Grouped(self.place), Grouped(self.of))?;
+impl Waiting {
+    /// Returns the beginning of its text: the position, the cause, and each cluster's obstacle.
+    pub(super) fn lead(&self) -> String {
+        let mut text = format!("queued, position {} of {}", Grouped(self.place), Grouped(self.of));
         if self.pool != *DEFAULT {
-            write!(f, " in pool {}", self.pool)?;
+            text += &format!(" in pool {}", self.pool);
         }
         if let Some(tasks) = self.tasks_ahead {
-            write!(f, ", behind {} {} of arrays", Grouped(tasks), if tasks == 1 { "task" } else { "tasks" })?;
+            text += &format!(", behind {} {} of arrays", Grouped(tasks), if tasks == 1 { "task" } else { "tasks" });
         }
-        write!(f, ": {}", self.cause)?;
+        text += &format!(": {}", self.cause);
         if self.cause != WaitCause::BeingPlaced && !self.candidates.is_empty() {
-            write!(f, " ({})", list(&self.candidates, "; "))?;
+            text += &format!(" ({})", list(&self.candidates, "; "));
         }
+        text
+    }
+}
+
+impl fmt::Display for Waiting {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.lead())?;
         if !self.lent.is_empty() {
             write!(f, "; {}", list(&self.lent[..self.lent.len().min(NAMED_BORROWERS)], ", "))?;
         }
@@ -386,7 +400,9 @@ impl fmt::Display for Waiting {
             Some(WaitRule::ReclaimDelay { .. }) | None => Ok(()),
         }?;
         self.details.iter().try_for_each(|detail| match detail {
-            WaitDetail::Turn { at } => write!(f, "; its pool is behind, so it gets a turn at {}", at.date()),
+            WaitDetail::Turn { at } => {
+                write!(f, "; its pool has had less than its share, so it gets a turn at {}", at.date())
+            }
             WaitDetail::CannotSave => {
                 f.write_str("; on the earmarked nodes it would be stopped before it could finish or save")
             }
@@ -417,8 +433,15 @@ pub fn state_text(state: &AttemptState) -> String {
         AttemptState::Succeeded => "succeeded".into(),
         AttemptState::Failed { class, message, exit_code } => {
             let code = exit_code.map(|c| format!(", exit code {c}")).unwrap_or_default();
-            format!("failed ({class}{code}): {message}")
+            format!("failed ({class}{code}): {}", failure::headline(message, *exit_code))
         }
         AttemptState::Stopped => "was stopped".into(),
     }
+}
+
+/// Describes a failed attempt in one line that begins with the cause. `None` for other states.
+pub fn failure_text(state: &AttemptState, number: AttemptNumber, cluster: &ClusterName) -> Option<String> {
+    let AttemptState::Failed { class, message, exit_code } = state else { return None };
+    let blame = if *class == FailureClass::User { String::new() } else { format!("{class} failure of ") };
+    Some(format!("{} ({blame}attempt {number} on {cluster})", failure::headline(message, *exit_code)))
 }

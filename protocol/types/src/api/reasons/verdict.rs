@@ -113,7 +113,7 @@ impl Comparison<'_> {
             Criterion::Model => format!("on a {preferred} GPU model"),
             Criterion::CpuOnGpuNodes => format!("{fewer} CPU-only members on GPU nodes: {own} against {other}"),
             Criterion::ExtraDomains => format!("spans {fewer} extra network domains: {own} against {other}"),
-            Criterion::BesideFaults => format!("{fewer} members beside sick or ghost GPUs: {own} against {other}"),
+            Criterion::BesideFaults => format!("{fewer} members beside faulty or blocked GPUs: {own} against {other}"),
             Criterion::Wasted => format!("wastes {less} GPU capacity{}", self.main_waste()),
             Criterion::Cost if own == UNKNOWN => format!("has no known price, against {}", price(other)),
             Criterion::Cost if other == UNKNOWN => format!("has a known price: {}", price(own)),

@@ -203,9 +203,7 @@ impl WorkloadSpec {
         if kind.hook == Some(Hook::TrainJob)
             && self.manifest.as_ref()?.object()["spec"]["trainer"]["command"][0] == "tune"
         {
-            return Some(
-                "Kubeflow Trainer completes TorchTune's command, so a guard can't start it: write wait".into(),
-            );
+            return Some("Kubeflow Trainer completes TorchTune's command, so it can't fail over: write wait".into());
         }
         kind.of_pods().groups_of(&object).ok()?.into_iter().find_map(|group| {
             let pod = &object.pointer(&group.template)?["spec"];
@@ -218,7 +216,7 @@ impl WorkloadSpec {
                 ["initContainers", "containers"].into_iter().filter_map(|list| pod[list].as_array()).flatten();
             let unknown = all.find(|container| container["command"][0].is_null() && !has_default(container))?;
             Some(format!(
-                "a guard must start each container, and {} of group {} has no command: write the image's command there",
+                "for failover, Tidewater must start each container, and {} of group {} has no command: write the image's command there",
                 unknown["name"], group.name
             ))
         })

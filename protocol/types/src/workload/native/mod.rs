@@ -202,6 +202,12 @@ impl NativeManifest {
         self.text = object.to_string();
     }
 
+    /// Replaces its object by one of the same kind, and reads the requests again.
+    pub(super) fn replace_object(&mut self, object: &Value) {
+        self.set_object(object);
+        self.gang = self.read(object, FIELD, Reading::default()).0;
+    }
+
     /// Reads its object. `field` is the path of that for messages.
     fn read(&self, object: &Value, field: &str, reading: Reading<'_>) -> (Option<NativeGang>, Findings) {
         let mut findings = Findings::default();

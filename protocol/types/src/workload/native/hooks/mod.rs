@@ -18,8 +18,8 @@ use super::reading::Reading;
 use crate::ids::GroupName;
 use crate::kinds::Hook;
 use crate::kubernetes::LabelSet;
-use crate::workload::section::Section;
-use crate::workload::{Framework, GroupSpec, SpecError, WorkloadSpec};
+use crate::workload::section::{Section, SectionMut};
+use crate::workload::{Framework, SpecError, WorkloadSpec};
 
 pub use ray::gang::INTERACTIVE_MODE;
 pub use spark::gang::{memory_beside_heap, spark_container};
@@ -54,7 +54,13 @@ pub(in crate::workload) trait SectionHook {
     /// Returns the section, if the workload has that of this framework.
     fn section<'a>(&self, spec: &'a WorkloadSpec) -> Option<Section<'a>>;
 
-    fn groups_mut<'a>(&self, spec: &'a mut WorkloadSpec) -> Option<&'a mut [GroupSpec]>;
+    fn section_mut<'a>(&self, spec: &'a mut WorkloadSpec) -> Option<SectionMut<'a>>;
+
+    /// Returns the command as a user would type it.
+    fn command_line(&self, spec: &WorkloadSpec) -> Option<String>;
+
+    /// Replaces the command by a program with its arguments.
+    fn set_command(&self, spec: &mut WorkloadSpec, words: &[String]);
 
     /// Calls `visit` with the field and the value of each text that becomes part of a command line.
     fn visit_texts(&self, spec: &WorkloadSpec, visit: &mut dyn FnMut(fmt::Arguments<'_>, &str));
@@ -115,6 +121,10 @@ impl WorkloadSpec {
 
     pub(in crate::workload) fn section(&self) -> Option<Section<'_>> {
         self.section_hook()?.section(self)
+    }
+
+    pub(in crate::workload) fn section_mut(&mut self) -> Option<SectionMut<'_>> {
+        self.section_hook()?.section_mut(self)
     }
 
     /// Returns the image of a workload without a manifest.

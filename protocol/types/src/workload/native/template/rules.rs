@@ -205,7 +205,7 @@ pub(super) fn check_conflicts(
     for command in containers.others().map(|container| container.get("command")) {
         if workload.fence().is_some() && command.list(findings).is_empty() {
             let problem =
-                "it is missing: with failover a guard starts every container, and can't know the image's command";
+                "it is missing: with failover Tidewater starts every container, and can't know the image's command";
             command.report(problem, findings);
         }
     }

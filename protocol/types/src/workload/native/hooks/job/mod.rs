@@ -16,8 +16,8 @@ use crate::workload::native::field::{Findings, ManifestField};
 use crate::workload::native::labels::{JOB_LABELS, JOB_NAME, Labels};
 use crate::workload::native::policy::{self, RunPolicy};
 use crate::workload::native::reading::Reading;
-use crate::workload::section::{GroupsField, Section};
-use crate::workload::{GroupSpec, WorkloadSpec};
+use crate::workload::section::{GroupsField, Section, SectionMut};
+use crate::workload::{WorkloadSpec, shell_line};
 
 pub(super) struct JobHook;
 
@@ -68,8 +68,18 @@ impl SectionHook for JobHook {
         })
     }
 
-    fn groups_mut<'a>(&self, spec: &'a mut WorkloadSpec) -> Option<&'a mut [GroupSpec]> {
-        Some(&mut spec.batch.as_mut()?.groups)
+    fn section_mut<'a>(&self, spec: &'a mut WorkloadSpec) -> Option<SectionMut<'a>> {
+        let batch = spec.batch.as_mut()?;
+        Some(SectionMut { image: &mut batch.image, head: None, groups: &mut batch.groups, words: &mut batch.command })
+    }
+
+    fn command_line(&self, spec: &WorkloadSpec) -> Option<String> {
+        Some(shell_line(&spec.batch.as_ref()?.command))
+    }
+
+    fn set_command(&self, spec: &mut WorkloadSpec, words: &[String]) {
+        let Some(batch) = &mut spec.batch else { return };
+        batch.command = words.to_vec();
     }
 
     fn visit_texts(&self, spec: &WorkloadSpec, visit: &mut dyn FnMut(fmt::Arguments<'_>, &str)) {

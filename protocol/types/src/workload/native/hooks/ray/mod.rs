@@ -17,8 +17,8 @@ use crate::workload::native::field::{Findings, ManifestField};
 use crate::workload::native::labels::Labels;
 use crate::workload::native::policy::{RunPolicy, count};
 use crate::workload::native::reading::Reading;
-use crate::workload::section::{GroupsField, Section};
-use crate::workload::{GroupSpec, WorkloadSpec, is_fixed};
+use crate::workload::section::{GroupsField, Section, SectionMut};
+use crate::workload::{WorkloadSpec, is_fixed, shell_line};
 
 /// The labels of KubeRay that a template can replace.
 const RAY_DEFAULTS: [(&str, &str); 3] = [
@@ -94,8 +94,23 @@ impl SectionHook for RayHook {
         })
     }
 
-    fn groups_mut<'a>(&self, spec: &'a mut WorkloadSpec) -> Option<&'a mut [GroupSpec]> {
-        Some(&mut spec.ray.as_mut()?.workers)
+    fn section_mut<'a>(&self, spec: &'a mut WorkloadSpec) -> Option<SectionMut<'a>> {
+        let ray = spec.ray.as_mut()?;
+        Some(SectionMut {
+            image: &mut ray.image,
+            head: Some(&mut ray.head),
+            groups: &mut ray.workers,
+            words: std::slice::from_mut(&mut ray.entrypoint),
+        })
+    }
+
+    fn command_line(&self, spec: &WorkloadSpec) -> Option<String> {
+        Some(spec.ray.as_ref()?.entrypoint.clone())
+    }
+
+    fn set_command(&self, spec: &mut WorkloadSpec, words: &[String]) {
+        let Some(ray) = &mut spec.ray else { return };
+        ray.entrypoint = shell_line(words);
     }
 
     fn visit_texts(&self, spec: &WorkloadSpec, visit: &mut dyn FnMut(fmt::Arguments<'_>, &str)) {

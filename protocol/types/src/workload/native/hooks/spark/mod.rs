@@ -15,8 +15,8 @@ use crate::workload::native::labels::Labels;
 use crate::workload::native::policy::{RunPolicy, UNLIMITED, count, seconds};
 use crate::workload::native::reading::Reading;
 use crate::workload::native::{NativeGang, NativeManifest};
-use crate::workload::section::{GroupsField, Section};
-use crate::workload::{GroupSpec, WorkloadSpec, is_fixed};
+use crate::workload::section::{GroupsField, Section, SectionMut};
+use crate::workload::{WorkloadSpec, is_fixed, shell_line};
 
 pub(super) struct SparkHook;
 
@@ -81,8 +81,25 @@ impl SectionHook for SparkHook {
         })
     }
 
-    fn groups_mut<'a>(&self, spec: &'a mut WorkloadSpec) -> Option<&'a mut [GroupSpec]> {
-        Some(std::slice::from_mut(&mut spec.spark.as_mut()?.executors))
+    fn section_mut<'a>(&self, spec: &'a mut WorkloadSpec) -> Option<SectionMut<'a>> {
+        let spark = spec.spark.as_mut()?;
+        Some(SectionMut {
+            image: &mut spark.image,
+            head: Some(&mut spark.driver),
+            groups: std::slice::from_mut(&mut spark.executors),
+            words: &mut spark.arguments,
+        })
+    }
+
+    fn command_line(&self, spec: &WorkloadSpec) -> Option<String> {
+        let spark = spec.spark.as_ref()?;
+        Some(shell_line(&[std::slice::from_ref(&spark.main), &spark.arguments].concat()))
+    }
+
+    fn set_command(&self, spec: &mut WorkloadSpec, words: &[String]) {
+        let Some(spark) = &mut spec.spark else { return };
+        spark.main = words.first().cloned().unwrap_or_default();
+        spark.arguments = words.iter().skip(1).cloned().collect();
     }
 
     fn visit_texts(&self, spec: &WorkloadSpec, visit: &mut dyn FnMut(fmt::Arguments<'_>, &str)) {

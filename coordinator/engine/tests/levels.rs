@@ -103,7 +103,7 @@ fn array_rerun() -> Vec<(UnixMs, Command)> {
     let log = [
         Command::Submit { key: key("a"), uid: uid("a"), spec: spec.into() },
         Command::Cancel { key: key("a") },
-        Command::Rerun { key: key("a"), uid: uid("a"), indexes: "1,299".parse().ok(), request: None },
+        Command::Rerun { key: key("a"), uid: uid("a"), indexes: "1,299".parse().ok(), request: None, changes: None },
         Command::Delete { key: key("a") },
     ];
     log.into_iter().map(|command| (UnixMs(0), command)).collect()

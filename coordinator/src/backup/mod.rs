@@ -20,7 +20,7 @@ use record::Record;
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN, digest};
 use serde::Serialize;
 
-use crate::code::{CodeError, Location, index_of};
+use crate::code::{CodeError, Location, index_of, indexes_of};
 use crate::handle::View;
 use crate::raft::store::{ArchiveReadError, ArchiveReader, ArchivedRecord, ArchivedRecords};
 
@@ -200,7 +200,7 @@ impl BackupSource {
         add(body)?;
         let mut piece = Vec::with_capacity(PIECE);
         // Ended workloads need their code for `rerun`.
-        let mut wanted: BTreeSet<Location> = state.workloads().filter_map(index_of).collect();
+        let mut wanted: BTreeSet<Location> = state.workloads().flat_map(indexes_of).collect();
         for record in archived {
             let (number, bytes) = record?;
             // A record that this release can't read still belongs into the backup.

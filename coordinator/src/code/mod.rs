@@ -30,7 +30,7 @@ pub use bucket::{BadBucket, Bucket};
 use peers::Peers;
 use store::Store;
 pub use store::{FOLDER, Location, RESERVE, delete_unfinished};
-pub use upkeep::{in_use, index_of};
+pub use upkeep::{in_use, index_of, indexes_of};
 
 /// How long a registration waits for replicas whose answers could change its result.
 const PEER_TIME: Duration = Duration::from_secs(3);

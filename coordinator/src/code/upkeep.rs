@@ -22,7 +22,14 @@ const EXPIRY_WHEN_FULL: Duration = Duration::from_secs(3600);
 
 /// Returns the indexes of all workloads that have not ended. It visits each, so it must not run on the core's thread.
 pub fn in_use(state: &State) -> BTreeSet<Location> {
-    state.workloads().filter(|workload| !workload.phase.is_terminal()).filter_map(index_of).collect()
+    state.workloads().filter(|workload| !workload.phase.is_terminal()).flat_map(indexes_of).collect()
+}
+
+/// Returns the indexes of a workload's code, and of the code that its tasks were rerun with.
+pub fn indexes_of(workload: &Workload) -> Vec<Location> {
+    let specs = workload.tasks.iter().flat_map(|tasks| tasks.rerun_specs());
+    let digests = specs.filter_map(|spec| spec.code.as_ref()?.parse().ok());
+    digests.map(|digest| Location::index(&workload.key.namespace, digest)).chain(index_of(workload)).collect()
 }
 
 /// Returns the index of a workload's code, if it has any.

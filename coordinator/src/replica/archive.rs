@@ -69,7 +69,9 @@ pub fn store_archived<E>(
             Remains::Workload(workload) => Some(workload),
             // If the log is applied again after a restart, the record may already be deleted.
             Remains::Archived(_) => {
-                remains.next().flatten().and_then(|bytes| decode_record::<Workload>(&bytes).ok()).map(Arc::new)
+                let record = remains.next().flatten().and_then(|bytes| decode_record::<Workload>(&bytes).ok());
+                // A rerun may have taken the name in the record.
+                record.map(|record| Arc::new(Workload { key: gone.key.clone(), ..record }))
             }
         };
         DeletedWorkload { key: gone.key, uid: gone.uid, pool: last.as_ref().map(|last| last.pool.clone()), last }

@@ -63,6 +63,8 @@ pub(super) fn planned(command: &Command) -> Option<PlannedCommand> {
         | Command::RevokeToken { .. }
         | Command::TokensUsed { .. }
         | Command::WithMetadata { .. }
+        | Command::InPlaceOf { .. }
+        | Command::WithReason { .. }
         | Command::Edit(_)
         | Command::SetHold { .. }
         | Command::LabelCluster { .. }

@@ -26,6 +26,7 @@ use protocol::control::{AgentMessage, AgentSetup, AttemptReport, ClusterInfo, Co
 use protocol::ids::{ClusterName, CommandNumber, Incarnation, MonotonicMs, ReplicaId, Term};
 use protocol::kubernetes::FactsFrame;
 use protocol::readings::NodeReadings;
+use protocol::workload::Features;
 
 use fences::Fences;
 pub use leases::{LEASE_MS, Leases};
@@ -87,10 +88,19 @@ impl Hello {
         if level < Level(8) {
             info.named_only.clear();
         }
+        info.features = self.features_at(level);
         if level >= Level(7) {
             return info;
         }
-        ClusterInfo { features: Default::default(), kinds: Default::default(), autoscaling: None, ..info }
+        ClusterInfo { kinds: Default::default(), autoscaling: None, ..info }
+    }
+
+    fn features_at(&self, level: Level) -> Features {
+        match level {
+            Level(..7) => Features::default(),
+            Level(7) => self.info.features.before_level_8(),
+            _ => self.info.features,
+        }
     }
 }
 
@@ -478,10 +488,7 @@ impl Session {
     /// Returns true if the cluster joined before the feature level was raised, and so without its features.
     fn has_unrecorded_features(&self, state: &State) -> bool {
         let recorded = state.clusters.get(&self.cluster).map(|cluster| cluster.info.features);
-        let announced = self
-            .hello
-            .as_ref()
-            .map(|hello| if state.level < Level(7) { Default::default() } else { hello.info.features });
+        let announced = self.hello.as_ref().map(|hello| hello.features_at(state.level));
         let lacks_models = state.level >= Level(8)
             && self
                 .hello

@@ -41,6 +41,8 @@
 //! | | | members are planned and charged with what clusters add to their pods |
 //! | | | turns, and balances of users; `reclaimAfter` and `balanceHalfLife` of pools; limits on `disk`; named-only models |
 //! | | | workloads keep the run time of attempts that they no longer list |
+//! | | | `setup`, `array.parameters`, `dependsOn[].outcome`, and `workingDir` within `code`; reasons for cancellations |
+//! | | | reruns in place, with changes, and as their caller; earlier runs of tasks stay; blocked workloads queue last |
 //!
 //! The levels of released versions never change.
 

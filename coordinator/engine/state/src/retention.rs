@@ -76,6 +76,9 @@ impl<'a> Sweep<'a> {
 
     /// Adds a workload as the archive has it. All but tasks must be added.
     pub fn add_archived(&mut self, mut workload: Workload) {
+        // A rerun may have taken the name in the record.
+        let Some(key) = self.state.by_uid.get(&workload.uid) else { return };
+        workload.key = key.clone();
         if let Some(archived) = self.state.archive.get(&workload.key).filter(|archived| !archived.is_task) {
             workload.version = archived.version;
             workload.metadata = archived.metadata.clone().or(workload.metadata);

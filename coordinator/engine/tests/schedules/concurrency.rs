@@ -58,7 +58,12 @@ fn replace_spares_the_run_if_the_next_cannot_start() {
 
 #[test]
 fn array_is_live_until_its_last_task_ends() {
-    let array = ArraySpec { indexes: "0-1".parse().unwrap(), parallelism: None, max_failed: None };
+    let array = ArraySpec {
+        indexes: "0-1".parse().unwrap(),
+        parallelism: None,
+        max_failed: None,
+        parameters: Default::default(),
+    };
     let mut world = World::new(Concurrency::Forbid, |spec| spec.array = Some(Box::new(array)));
     world.at(60);
     let tasks = world.0.state.workloads[&key("cron-1")].unfinished_tasks();
@@ -91,13 +96,24 @@ fn deadline_limits_the_wait_for_a_replaced_run() {
 
 #[test]
 fn rerun_does_not_overlap_a_later_run() {
-    let array = ArraySpec { indexes: "0".parse().unwrap(), parallelism: None, max_failed: None };
+    let array = ArraySpec {
+        indexes: "0".parse().unwrap(),
+        parallelism: None,
+        max_failed: None,
+        parameters: Default::default(),
+    };
     let mut world = World::new(Concurrency::Forbid, |spec| spec.array = Some(Box::new(array)));
     world.at(60);
     let first = world.0.state.workloads[&key("cron-1")].clone();
     world.apply(Command::Cancel { key: first.key.clone() }).unwrap();
     world.report(first.unfinished_tasks()[0].name.as_str(), AttemptState::Stopped);
     world.at(120);
-    let rerun = Command::Rerun { key: first.key.clone(), uid: first.uid, indexes: "0".parse().ok(), request: None };
+    let rerun = Command::Rerun {
+        key: first.key.clone(),
+        uid: first.uid,
+        indexes: "0".parse().ok(),
+        request: None,
+        changes: None,
+    };
     assert!(world.apply(rerun).unwrap_err().to_string().contains("wait until cron-2 has ended"));
 }

@@ -47,7 +47,12 @@ fn run_since_the_backup_is_found_and_blocks_the_next() {
 
 #[test]
 fn found_array_repeats_no_task() {
-    let array = ArraySpec { indexes: "0-3".parse().unwrap(), parallelism: Some(1), max_failed: None };
+    let array = ArraySpec {
+        indexes: "0-3".parse().unwrap(),
+        parallelism: Some(1),
+        max_failed: None,
+        parameters: Default::default(),
+    };
     let mut world = World::new(Concurrency::Forbid, |spec| spec.array = Some(Box::new(array)));
     let backup = world.0.state.clone();
     world.at(60);

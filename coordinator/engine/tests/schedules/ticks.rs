@@ -146,7 +146,7 @@ fn history_keeps_the_latest_of_each_outcome() {
 #[test]
 fn nothing_may_wait_for_a_schedule() {
     let mut world = World::new(Concurrency::Allow, |_| {});
-    let depends_on = vec![Dependency { workload: key(NAME).name }];
+    let depends_on = vec![Dependency::on_success(key(NAME).name)];
     let spec = WorkloadSpec { depends_on, ..batch(vec![group("w", 1, 1, 1, 0, &[])]) };
     let refusal = world.apply(Command::Submit { key: key("after"), uid: uid("after"), spec: spec.into() });
     assert!(refusal.unwrap_err().to_string().contains("cron is a schedule"));

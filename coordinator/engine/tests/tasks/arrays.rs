@@ -114,7 +114,8 @@ fn repeated_rerun_request_changes_nothing() {
     let mut world = World::with(array("0", None));
     world.run(&[0]);
     for launches in [1, 0] {
-        let rerun = Command::Rerun { key: key(NAME), uid: uid(NAME), indexes: None, request: Some(Uid(1)) };
+        let rerun =
+            Command::Rerun { key: key(NAME), uid: uid(NAME), indexes: None, request: Some(Uid(1)), changes: None };
         assert!(matches!(world.apply(rerun), Ok(Outcome::Rerun { tasks: 1, .. })));
         assert_eq!(world.run(&[0]).len(), launches);
     }

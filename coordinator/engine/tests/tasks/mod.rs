@@ -6,6 +6,7 @@ mod jobs;
 mod limits;
 mod max_failed;
 mod records;
+mod reruns;
 mod restores;
 
 use engine::commands::{Command, Outcome, Refusal};
@@ -29,7 +30,12 @@ fn set(text: &str) -> IndexSet {
 }
 
 fn array(indexes: &str, parallelism: Option<u32>) -> WorkloadSpec {
-    let array = Some(Box::new(ArraySpec { indexes: set(indexes), parallelism, max_failed: None }));
+    let array = Some(Box::new(ArraySpec {
+        indexes: set(indexes),
+        parallelism,
+        max_failed: None,
+        parameters: Default::default(),
+    }));
     WorkloadSpec { array, ..batch(vec![group("w", 1, 1, 1, 1, &[])]) }
 }
 
@@ -76,7 +82,13 @@ impl World {
     }
 
     fn rerun(&mut self, indexes: Option<&str>) -> Result<Outcome, Refusal> {
-        self.apply(Command::Rerun { key: key(NAME), uid: uid(NAME), indexes: indexes.map(set), request: None })
+        self.apply(Command::Rerun {
+            key: key(NAME),
+            uid: uid(NAME),
+            indexes: indexes.map(set),
+            request: None,
+            changes: None,
+        })
     }
 
     fn state(&self) -> &State {

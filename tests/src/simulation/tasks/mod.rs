@@ -28,7 +28,7 @@ fn array(random: &mut Random) -> WorkloadSpec {
     let indexes = (1..=random.between(3, 8) as u32).map(|number| number * step).collect();
     let parallelism = random.chance(700).then(|| random.between(2, 4) as u32);
     WorkloadSpec {
-        array: Some(Box::new(ArraySpec { indexes, parallelism, max_failed: None })),
+        array: Some(Box::new(ArraySpec { indexes, parallelism, max_failed: None, parameters: Default::default() })),
         ..batch(group(1, random.between(1, 2)))
     }
 }

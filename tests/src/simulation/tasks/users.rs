@@ -29,7 +29,7 @@ fn request(workload: &Workload, is_calm: bool, random: &mut Random) -> Option<Co
     if tasks.failed.len() + tasks.cancelled.len() > 0 && random.chance(RERUNS) {
         // Naming an index that has succeeded must not repeat it.
         let indexes = random.chance(600).then(|| all.clone());
-        return Some(Command::Rerun { key, uid, indexes, request: Some(Uid(random.number().into())) });
+        return Some(Command::Rerun { key, uid, indexes, request: Some(Uid(random.number().into())), changes: None });
     }
     random.chance(CANCELLATIONS).then(|| {
         let indexes = all.iter().filter(|_| random.chance(400)).collect();

@@ -1,10 +1,14 @@
 //! Explains a workload's state in any phase: the answer to `why`.
 
+use itertools::Itertools;
+use protocol::api::reasons::failure_text;
 use protocol::control::{AttemptState, StopCause};
 use protocol::ids::{UnixMs, WorkloadKey};
 use protocol::placement::all_members;
 use protocol::resources::Span;
 
+use super::cures::rerun_blocker;
+use super::warnings::oversized_member;
 use crate::autoscaling;
 use crate::capacity::Capacity;
 use crate::commands::forget::is_abandoned;
@@ -60,6 +64,11 @@ pub fn explain_workload(
     Explanation {
         phase: workload.phase,
         summary: [
+            state.blocker(workload).map(|blocker| format!("it can't start, because {blocker}")),
+            waiting
+                .as_ref()
+                .filter(|waiting| waiting.cause == WaitCause::Impossible)
+                .and_then(|_| oversized_member(state, capacity, &workload.spec)),
             Some(budget.map_or_else(|| summary(workload, waiting.as_ref(), now), |budget| format!("queued: {budget}"))),
             waiting.as_ref().and_then(|waiting| growth(state, (capacity, memory), workload, waiting, now)),
             awaited_victims(state, workload, now).filter(|_| !awaits_others(waiting.as_ref())),
@@ -68,6 +77,7 @@ pub fn explain_workload(
             topology_wait(workload, waiting.as_ref(), now),
             waiting.as_ref().and_then(|_| unnamed_models(state, &workload.spec)),
             restarted(workload),
+            workload.cancel_reason().map(ToString::to_string),
             workload.explain_refusals(now),
             workload.explain_additions(),
             size(workload, now),
@@ -81,21 +91,24 @@ pub fn explain_workload(
         .join("; "),
         cures: match &waiting {
             Some(_) if state.followed_array(&workload.key, &workload.spec).is_some() => {
-                vec!["its placement.sameClusterAs is removed: that names an array, which has no single cluster".into()]
+                vec!["remove its placement.sameClusterAs: that names an array, which has no single cluster".into()]
             }
             Some(waiting) => {
-                let cures =
-                    reruns(state, workload).chain(cures(waiting, now)).chain(consolidation(memory, workload, now));
-                cures.chain(resume(workload)).collect()
+                let cures = rerun_blocker(state, workload)
+                    .into_iter()
+                    .chain(cures(waiting, now))
+                    .chain(consolidation(memory, workload, now));
+                cures.chain(resume(workload)).dedup().collect()
             }
-            None if is_held && workload.spec.is_scaled_to_zero() => vec!["it is scaled up: it asks for 0 pods".into()],
+            None if is_held && workload.spec.is_scaled_to_zero() => vec!["scale it up: it asks for 0 pods".into()],
             None if is_held => vec![release(state.parent_of(&workload.key).unwrap_or(workload))],
-            None if awaits_objects => vec!["its client sends these objects".into()],
+            None if awaits_objects => vec!["wait until its client sends these objects".into()],
             None if let Some(budget) = budget => vec![
-                format!("the budget renews, in {}", left(budget.renews_at(), now)),
-                format!("an administrator raises it in spec.budgets of pool {}", budget.pool()),
+                format!("wait until the budget renews, in {}", left(budget.renews_at(), now)),
+                format!("ask an administrator to raise it in spec.budgets of pool {}", budget.pool()),
             ],
             None if is_abandoned(state, workload) => vec![forget(workload)],
+            None if workload.phase == Phase::Failed => after_failure(workload),
             None => super::serving::cures(state, workload),
         },
         decision: workload.attempts.last().filter(|_| waiting.is_none() && !is_held).map(|a| (*a.decision).clone()),
@@ -171,11 +184,11 @@ fn summary(workload: &Workload, waiting: Option<&Waiting>, now: UnixMs) -> Strin
                 None => why,
             }
         }
-        Phase::Bound => at(attempt, "is bound, but its agent has not confirmed it yet"),
-        Phase::Launching => at(attempt, "is being launched by its agent"),
+        Phase::Bound => at(attempt, "is placed, and waits for its cluster to confirm"),
+        Phase::Launching => at(attempt, "is being launched"),
         Phase::Starting | Phase::Succeeded | Phase::Failed => match workload.given_up().or(workload.failed_idle()) {
-            Some(why) => format!("{}; {why}", at(attempt, &word(attempt))),
-            None => at(attempt, &word(attempt)),
+            Some(why) => format!("{why}; {}", outcome(attempt)),
+            None => outcome(attempt),
         },
         Phase::Running => at(attempt, "is running with all its members"),
         Phase::Draining => draining(workload),
@@ -197,7 +210,7 @@ pub(super) fn hold(workload: &Workload, now: UnixMs) -> String {
 
 /// Explains how to end a hold.
 pub(super) fn release(workload: &Workload) -> String {
-    format!("a user releases it: `tidewater release {}`", argument(workload))
+    format!("release it: `tidewater release {}`", argument(workload))
 }
 
 /// Tells when a workload runs out of time, or that it has.
@@ -307,14 +320,6 @@ fn awaits_others(waiting: Option<&Waiting>) -> bool {
     waiting.and_then(|waiting| waiting.reserved.as_ref()?.last.as_ref()).is_some_and(|last| last.basis.is_none())
 }
 
-/// Explains how the failed arrays among its dependencies can still succeed, without repeating their finished tasks.
-fn reruns(state: &State, workload: &Workload) -> impl Iterator<Item = String> {
-    let awaited = workload.awaits.keys().filter_map(|name| state.workload(&workload.key.sibling(name)));
-    awaited.filter(|other| other.phase == Phase::Failed && other.may_run_again()).map(|array| {
-        format!("the failed tasks of {} run again, and succeed: `tidewater rerun {}`", array.key.name, argument(array))
-    })
-}
-
 pub(super) fn left(until: UnixMs, now: UnixMs) -> Span {
     Span(until.0.saturating_sub(now.0)).about()
 }
@@ -324,6 +329,28 @@ fn at(attempt: Option<&Attempt>, does: &str) -> String {
         Some(a) => format!("attempt {} in {} {does}", a.number, a.cluster),
         None => format!("no attempt {does}"),
     }
+}
+
+/// Describes the state of an attempt. A failure begins with its cause.
+fn outcome(attempt: Option<&Attempt>) -> String {
+    let failure = attempt.and_then(|last| failure_text(last.reported.as_ref()?, last.number, &last.cluster));
+    failure.unwrap_or_else(|| at(attempt, &word(attempt)))
+}
+
+/// Names the commands that follow a failure.
+pub(super) fn after_failure(workload: &Workload) -> Vec<String> {
+    let name = argument(workload);
+    let inspect = match workload.tasks {
+        Some(_) => format!("see which tasks have failed, and why: `tidewater tasks {name} --state failed`"),
+        None => format!("read its log: `tidewater logs {name}`"),
+    };
+    let target = match workload.task.as_ref().zip(workload.parent_key()) {
+        Some((task, _)) if task.is_job_index => return vec![inspect],
+        Some((task, array)) => format!("{} --index {}", key_argument(&array), task.index),
+        None if workload.spec.array.is_some() => name,
+        None => format!("{name} --replace"),
+    };
+    vec![inspect, format!("fix the cause, and try again: `tidewater rerun {target}`, with --code, --env or --memory")]
 }
 
 fn word(attempt: Option<&Attempt>) -> String {
@@ -344,7 +371,7 @@ fn draining(workload: &Workload) -> String {
         Some(lost) if !lost.is_empty() => format!(" ({lost})"),
         _ => String::new(),
     };
-    at(workload.attempts.last(), &format!("is ending, and still present{more}"))
+    at(workload.attempts.last(), &format!("is stopping{more}"))
 }
 
 fn unknown(workload: &Workload) -> String {
@@ -371,7 +398,7 @@ fn forget(workload: &Workload) -> String {
         false => "its agent recovers its records and reports the attempt",
     };
     format!(
-        "{agent}, or a user who has checked that nothing of it is left runs \
+        "wait until {agent}, or check that nothing of it is left and run \
          `tidewater forget {} --reason TEXT`",
         argument(workload)
     )
@@ -379,17 +406,17 @@ fn forget(workload: &Workload) -> String {
 
 /// Explains how to resume a workload that may have run since the backup it was restored from.
 fn resume(workload: &Workload) -> Option<String> {
-    workload.in_doubt.then(|| {
-        format!(
-            "a user who knows that it did not run since, or may run twice, runs `tidewater resume {}`",
-            argument(workload)
-        )
-    })
+    workload
+        .in_doubt
+        .then(|| format!("if it did not run since, or may run twice, run `tidewater resume {}`", argument(workload)))
 }
 
 /// Formats a workload as the argument of a command.
 pub(super) fn argument(workload: &Workload) -> String {
-    let WorkloadKey { namespace, name } = &workload.key;
+    key_argument(&workload.key)
+}
+
+pub(super) fn key_argument(WorkloadKey { namespace, name }: &WorkloadKey) -> String {
     if namespace.as_str() == "default" { name.to_string() } else { format!("{name} -n {namespace}") }
 }
 

@@ -86,10 +86,11 @@ pub(super) fn explain_schedule(state: &State, schedule: &Workload, now: UnixMs) 
     }
     if schedule.next_tick().is_some_and(|tick| tick <= now) && spec.concurrency != Concurrency::Allow {
         let live = runs.live().filter_map(|run| state.workload(&schedule.key.sibling(&run.name)));
-        cures.extend(live.map(|run| format!("{} ends: see `tidewater why {}`", run.key.name, argument(run))));
+        cures
+            .extend(live.map(|run| format!("wait until {} ends: see `tidewater why {}`", run.key.name, argument(run))));
         cures.extend(state.unheard().map(|cluster| {
             format!(
-                "cluster {cluster} reports whether it has a run that began after the restored backup, or is removed"
+                "wait until cluster {cluster} reports whether it has a run that began after the restored backup, or is removed"
             )
         }));
     }

@@ -27,20 +27,20 @@ pub(super) fn cures(state: &State, workload: &Workload) -> Vec<String> {
     let short = over_limit(&state.pools, &held_in_tree(&state.pools, &state.indices.usage), pool, &one)
         .or_else(|| firm.and_then(|(spec, usage)| over_reservation(spec, pool, &usage.non_preemptible, &one)));
     let room = match short {
-        Some(short) => format!("pool {pool} gets more quota, or other workloads of it end ({short})"),
+        Some(short) => format!("wait until pool {pool} gets more quota, or other workloads of it end ({short})"),
         None => format!(
-            "cluster {} has room for group {} that no other pool is entitled to: nothing is preempted for more pods",
+            "wait until cluster {} has room for group {} that no other pool is entitled to: nothing is preempted for more pods",
             attempt.cluster, first.name
         ),
     };
     let revision = workload.spec.manifest.as_ref().map_or(0, NativeManifest::revision);
     let less = match attempt.object.as_ref().is_some_and(|report| report.revision != revision) {
-        true => "its last change is undone: it and all later ones wait until one new pod has room",
-        false => "it asks for fewer pods at once: lower its replicas, or roll out without surge (maxSurge: 0)",
+        true => "undo its last change: that and all later ones wait until one new pod has room",
+        false => "ask for fewer pods at once: lower its replicas, or roll out without surge (maxSurge: 0)",
     };
     let key = &workload.key;
     let restart = format!(
-        "it is restarted and queued as a whole, with downtime: `tidewater hold -n {0} {1}`, then `tidewater release -n {0} {1}`",
+        "restart and queue it as a whole, with downtime: `tidewater hold -n {0} {1}`, then `tidewater release -n {0} {1}`",
         key.namespace, key.name
     );
     let can_restart = over_limit(&state.pools, &Default::default(), pool, &needs(&workload.gang())).is_none();

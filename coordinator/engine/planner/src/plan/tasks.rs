@@ -49,14 +49,16 @@ pub(super) fn explain_parent(
         if !tasks.waiting.is_empty() {
             summary += "; its parallelism allows no more at once";
         }
-        return Some(Explanation { phase: parent.phase, summary, cures: vec![], decision: None, waiting: None });
+        let cures = if tasks.failed.is_empty() { vec![] } else { super::explain::after_failure(parent) };
+        return Some(Explanation { phase: parent.phase, summary, cures, decision: None, waiting: None });
     };
     let next = explain_workload(state, capacity, memory, at, task);
     // Commands such as `resume` are for the parent.
     let for_parent = |text: &String| text.replace(task.key.name.as_str(), parent.key.name.as_str());
+    let verb = if next.summary.starts_with("queued") { " is" } else { ":" };
     Some(Explanation {
         phase: parent.phase,
-        summary: format!("{summary}; task {index} is {}", for_parent(&next.summary)),
+        summary: format!("{summary}; task {index}{verb} {}", for_parent(&next.summary)),
         cures: next.cures.iter().map(for_parent).collect(),
         ..next
     })

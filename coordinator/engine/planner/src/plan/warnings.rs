@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use itertools::Itertools;
+use protocol::resources::{Cpu, Gpus, Memory};
 use protocol::workload::{Framework, GroupNeed, WorkloadSpec};
 
 use crate::autoscaling::{self, PossibleFleet};
@@ -30,7 +31,7 @@ pub fn warnings(state: &State, capacity: &Capacity, spec: &WorkloadSpec) -> Vec<
     }));
     if let Some(candidates) = permanent_obstacles(state, capacity, spec) {
         let obstacles: Vec<String> = candidates.iter().map(ToString::to_string).collect();
-        let obstacles = obstacles.join("; ");
+        let obstacles = oversized_member(state, capacity, spec).unwrap_or_else(|| obstacles.join("; "));
         warnings.push(format!("no cluster could hold it, even empty ({obstacles}): it waits until one can"));
         warnings.extend(unnamed_models(state, spec));
     }
@@ -67,6 +68,31 @@ pub(crate) fn permanent_obstacles(state: &State, capacity: &Capacity, spec: &Wor
         Some(grown) if fits(grown) => None,
         grown => evaluate_all(state, grown.unwrap_or(capacity), &requirements, framework, &gang),
     }
+}
+
+/// Names the resource of which a member needs more than any node has, with the size of the largest node.
+pub(super) fn oversized_member(state: &State, capacity: &Capacity, spec: &WorkloadSpec) -> Option<String> {
+    let grown = autoscaling::is_configured(state).then(|| PossibleFleet::for_spec(state, capacity, spec));
+    let clusters = &grown.as_ref().map_or(capacity, |fleet| &fleet.capacity).clusters;
+    spec.gang().iter().find_map(|need| {
+        let GroupNeed { name, each, count, .. } = need;
+        let has_model =
+            |node: &&NodeCapacity| each.gpu_milli == 0 || node.sku.as_ref().is_some_and(|sku| state.accepts(need, sku));
+        let nodes = clusters.values().flat_map(|cluster| cluster.nodes.iter()).filter(has_model);
+        let largest = nodes.map(|node| node.total).reduce(|largest, node| largest.most(&node))?;
+        let (wanted, available) = if each.gpu_milli > largest.gpu_milli && largest.gpu_milli > 0 {
+            let gpus = Gpus(largest.gpu_milli);
+            let members = each.gpu_milli.div_ceil(gpus.0).saturating_mul((*count).into());
+            (format!("{} GPUs", Gpus(each.gpu_milli)), format!("{gpus}: try --count {members} --gpus {gpus}"))
+        } else if each.memory_mib > largest.memory_mib {
+            (format!("{} of memory", Memory(each.memory_mib)), Memory(largest.memory_mib).to_string())
+        } else if each.cpu_milli > largest.cpu_milli {
+            (format!("{} cores", Cpu(each.cpu_milli)), Cpu(largest.cpu_milli).to_string())
+        } else {
+            return None;
+        };
+        Some(format!("each member of group {name} needs {wanted}, but the largest suitable node has {available}"))
+    })
 }
 
 /// Names the GPU models that a workload can't use only because it names none.
@@ -183,7 +209,7 @@ mod tests {
     use protocol::capacity::Source;
     use protocol::control::ClusterInfo;
     use protocol::ids::{ClusterName, CommandNumber, GroupName, Incarnation, LogIndex, NodeName, Region, UnixMs};
-    use protocol::resources::{Cpu, Gpus, Memory, Resources};
+    use protocol::resources::Resources;
     use protocol::sku::Sku;
     use protocol::workload::{BatchSpec, GroupSpec, OnClusterLoss, Spread};
 

@@ -23,10 +23,13 @@ pub(super) struct CommandSender {
 }
 
 impl Command {
-    /// Returns the command without its user and metadata.
+    /// Returns the command without the commands that wrap it.
     pub fn action(&self) -> &Command {
         match self {
-            Command::As { command, .. } | Command::WithMetadata { command, .. } => command.action(),
+            Command::As { command, .. }
+            | Command::WithMetadata { command, .. }
+            | Command::InPlaceOf { command, .. }
+            | Command::WithReason { command, .. } => command.action(),
             command => command,
         }
     }
@@ -49,6 +52,11 @@ impl CommandContext<'_> {
     /// Returns the rights of the user who sent the command.
     pub(super) fn rights(&self) -> Option<&Rights> {
         self.sender.as_ref().map(|sender| &sender.rights)
+    }
+
+    /// Returns the user who sent the command, as workloads record it.
+    pub(super) fn caller(&self) -> Option<&Arc<Submitter>> {
+        self.sender.as_ref().map(|sender| &sender.submitter)
     }
 
     /// Returns the name of the user who sent the command.

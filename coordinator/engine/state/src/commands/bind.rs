@@ -44,9 +44,8 @@ impl CommandContext<'_> {
         let mut attempt = Attempt::begun(binding.attempt, binding.cluster.clone(), held, placement, decision, self.now);
         attempt.max_grace_period = self.state.pools.max_grace_period(&workload.pool);
         attempt.copied_objects = self.state.objects_for(workload);
-        let State { workloads, contents, .. } = &mut *self.state;
-        contents.keep(&binding.key.namespace, &mut attempt.copied_objects);
-        let order = self.has_effects.then(|| launch_order(&workloads[&binding.key], &attempt, contents));
+        self.state.contents.keep(&binding.key.namespace, &mut attempt.copied_objects);
+        let order = self.has_effects.then(|| launch_order(self.state, &self.state.workloads[&binding.key], &attempt));
         let launch = self.next_number(&binding.cluster).expect("the cluster was found above");
         let level = self.state.level;
         self.change(&binding.key, |w, now| {

@@ -11,6 +11,7 @@ use protocol::ids::{CommandNumber, WorkloadKey};
 use super::context::CommandContext;
 use super::edit::invalid;
 use super::tasks::all_indexes;
+use super::{Command, MAX_REASON};
 use super::{Outcome, Refusal};
 use crate::lifecycle::{LifecycleEvent, Phase};
 use crate::state::outstanding::stop_order;
@@ -32,6 +33,20 @@ impl CommandContext<'_> {
     pub(super) fn cancel_by(&mut self, key: &WorkloadKey, user: &str, is_immediate: bool) -> Result<Outcome, Refusal> {
         self.check_not_job_index(key)?;
         self.cancel_with(key, AfterEnd::KeepRecord, user, is_immediate)
+    }
+
+    pub(super) fn apply_with_reason(&mut self, reason: &str, command: &Command) -> Result<Outcome, Refusal> {
+        self.reason = Some(reason.chars().take(MAX_REASON).collect());
+        let outcome = self.apply(command);
+        self.reason = None;
+        outcome
+    }
+
+    fn cancel_event(&self, user: &str) -> TimelineEvent {
+        match self.reason.clone() {
+            Some(reason) => TimelineEvent::CancelExplained { by: self.user().unwrap_or_else(|| user.into()), reason },
+            None => TimelineEvent::CancelRequested,
+        }
     }
 
     /// Rejects a single index of a Job. It could not be rerun, so the Job would go on and could never succeed.
@@ -68,6 +83,7 @@ impl CommandContext<'_> {
         let (phase, version) = (workload.phase, workload.version);
         let cancels = !phase.is_terminal() && !workload.cancel_requested;
         let deletes = after_end == AfterEnd::DeleteRecord && !workload.delete_requested;
+        let event = self.cancel_event(user);
         if workload.delegates() && !phase.is_terminal() {
             let is_schedule = workload.runs.is_some();
             self.change(key, |parent, now| {
@@ -75,7 +91,7 @@ impl CommandContext<'_> {
                 if cancels {
                     parent.cancel_requested = true;
                     parent.phase = Phase::Draining;
-                    parent.remember(TimelineEvent::CancelRequested, now);
+                    parent.remember(event, now);
                 }
             });
             if is_schedule {
@@ -100,7 +116,7 @@ impl CommandContext<'_> {
             if cancels {
                 w.cancel_requested = true;
                 w.not_before = None;
-                w.enter(LifecycleEvent::Cancel, TimelineEvent::CancelRequested, now);
+                w.enter(LifecycleEvent::Cancel, event, now);
             }
         });
         if stop.is_some() {

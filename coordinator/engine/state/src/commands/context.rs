@@ -33,6 +33,10 @@ pub(super) struct CommandContext<'a> {
     pub(super) archived: Vec<ArchivedWorkload>,
     /// Parents that have changed, and are settled at the end of the command.
     pub(super) unsettled: BTreeSet<WorkloadKey>,
+    /// Workloads whose dependents may have become blocked or unblocked.
+    changed_dependencies: BTreeSet<WorkloadKey>,
+    /// The user's reason for a cancellation.
+    pub(super) reason: Option<String>,
 }
 
 /// The effects of a workload's change on other workloads, or on its next attempt.
@@ -94,12 +98,15 @@ impl<'a> CommandContext<'a> {
             gone: vec![],
             archived: vec![],
             unsettled: BTreeSet::new(),
+            changed_dependencies: BTreeSet::new(),
+            reason: None,
         }
     }
 
     /// Goes back to the state before the command, and forgets its results.
     pub(super) fn roll_back(&mut self, before: State) {
         *self.state = before;
+        self.changed_dependencies.clear();
         (self.effects, self.changed, self.gone, self.archived, self.unsettled) = Default::default();
     }
 
@@ -138,6 +145,7 @@ impl<'a> CommandContext<'a> {
         }
         if let Some(uid) = consequences.changed_outcome {
             self.note_outcome(key, uid, consequences.ended);
+            self.note_dependency_change(key);
             // `spark-submit` leaves its objects behind, and they would fill the namespace.
             if consequences.is_from_spark_submit {
                 self.delete_owned_objects(key, uid);
@@ -146,6 +154,32 @@ impl<'a> CommandContext<'a> {
         let Some(phase) = consequences.ended else { return };
         for dependent in self.state.dependents(key) {
             self.change(&dependent, |workload, _| workload.dependency_ended(&key.name, phase));
+            // It may have left the index in which `update_blocked` finds dependents.
+            self.update_blocker(&dependent);
+        }
+    }
+
+    fn note_dependency_change(&mut self, key: &WorkloadKey) {
+        if self.state.indices.dependents.contains_key(key) {
+            self.changed_dependencies.insert(key.clone());
+        }
+    }
+
+    /// Passes failures and reruns down all pipelines. A pipeline can be too long for recursion.
+    pub(super) fn update_blocked(&mut self) {
+        while let Some(changed) = self.changed_dependencies.pop_first() {
+            for key in self.state.dependents(&changed) {
+                self.update_blocker(&key);
+            }
+        }
+    }
+
+    pub(super) fn update_blocker(&mut self, key: &WorkloadKey) {
+        let Some(workload) = self.state.workload(key) else { return };
+        let blocker = self.state.blocker_to_record(workload);
+        if blocker != workload.blocked_by {
+            self.change(key, |workload, _| workload.blocked_by = blocker);
+            self.note_dependency_change(key);
         }
     }
 
@@ -170,7 +204,9 @@ impl<'a> CommandContext<'a> {
     }
 
     /// Adds a new workload.
-    pub(super) fn add(&mut self, workload: Workload) {
+    pub(super) fn add(&mut self, mut workload: Workload) {
+        workload.blocked_by = self.state.blocker_to_record(&workload);
+        self.note_dependency_change(&workload.key);
         self.changed.workloads.push(workload.key.clone());
         self.state.add(workload);
     }

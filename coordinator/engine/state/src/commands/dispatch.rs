@@ -57,6 +57,7 @@ impl State {
         let mut context = CommandContext::new(self, index, has_effects);
         let outcome = context.apply(command);
         context.settle_parents();
+        context.update_blocked();
         context.finish(outcome)
     }
 }
@@ -115,7 +116,11 @@ impl CommandContext<'_> {
             Command::Rehearse { by } => self.rehearse(*by),
             Command::Archive { workloads } => self.archive(workloads),
             Command::Resume { key, uid } => self.resume(key, *uid),
-            Command::Rerun { key, uid, indexes, request } => self.rerun(key, *uid, indexes.as_ref(), *request),
+            Command::Rerun { key, uid, indexes, request, changes } => {
+                self.rerun(key, *uid, indexes.as_ref(), *request, changes.as_deref())
+            }
+            Command::InPlaceOf { earlier, metadata, command } => self.replace(*earlier, metadata, command),
+            Command::WithReason { reason, command } => self.apply_with_reason(reason, command),
             Command::CancelTasks { key, uid, indexes, user, is_immediate } => {
                 self.cancel_tasks(key, *uid, indexes, user, *is_immediate)
             }

@@ -23,11 +23,9 @@ use protocol::ids::{
 use protocol::kinds::{KindSpec, RuntimeSpec};
 use protocol::pool::{OwnershipSpec, PoolSpec};
 use protocol::workload::{IndexSet, WorkloadSpec};
-use serde::{Deserialize, Serialize};
 
 use crate::access::Caller;
 use crate::level::Level;
-use crate::lifecycle::Phase;
 use crate::state::WrittenObject;
 use crate::state::planner_memory::PlannerMemory;
 use crate::token_keys::PublicKey;
@@ -65,12 +63,14 @@ mod metadata;
 #[cfg(feature = "planted")]
 pub mod next;
 mod objects;
+mod outcome;
 mod preempt;
 mod quarantine;
 mod raise_level;
 mod refusal;
 mod remember;
 mod remove_cluster;
+mod replace;
 mod report;
 mod rerun;
 mod reschedule;
@@ -103,6 +103,7 @@ pub(crate) use end::end_attempt;
 pub use end_drained::DrainEnd;
 pub use fence::{Fence, fence_passes_after};
 pub use forget::MAX_REASON;
+pub use outcome::Outcome;
 pub use preempt::PlannedEntitlements;
 pub use refusal::Refusal;
 pub use reschedule::Reschedule;
@@ -417,6 +418,9 @@ pub enum Command {
         indexes: Option<IndexSet>,
         /// Identifies the request, so that a repetition changes nothing.
         request: Option<Uid>,
+        /// Corrections for these tasks.
+        #[n(4, default, level = 8)]
+        changes: Option<Box<protocol::workload::SpecChanges>>,
     },
     /// Cancels tasks of an array, whether they have been created or not.
     #[n(71, level = 7)]
@@ -527,6 +531,24 @@ pub enum Command {
         /// The pool.
         pool: PoolName,
     },
+    /// Renames a failed or cancelled workload, and applies the submission that takes its name.
+    #[n(100, level = 8)]
+    InPlaceOf {
+        /// The UID of that workload.
+        earlier: Uid,
+        /// Its new metadata.
+        metadata: Arc<ClientMetadata>,
+        /// The submission.
+        command: Box<Command>,
+    },
+    /// Records why a command cancels workloads.
+    #[n(101, level = 8)]
+    WithReason {
+        /// The user's words; truncated to [`MAX_REASON`] characters.
+        reason: String,
+        /// The command.
+        command: Box<Command>,
+    },
 }
 
 /// The condition for a change, so that nobody overwrites what they have not seen.
@@ -538,48 +560,6 @@ pub enum Expect {
     Absent,
     /// It has this version, or is identical.
     Version(LogIndex),
-}
-
-/// The result of an accepted command.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Outcome {
-    /// The workload is in the queue.
-    Submitted {
-        /// Its version.
-        version: LogIndex,
-        /// Whether the same submission had created it before.
-        existed: bool,
-    },
-    /// The result for each workload of a list.
-    Listed(Vec<Result<Outcome, Refusal>>),
-    /// The workload is bound.
-    Bound {
-        /// The attempt.
-        attempt: AttemptId,
-        /// The number of the launch command.
-        launch: CommandNumber,
-    },
-    /// The workload has ended, or is ending.
-    Ended {
-        /// Its phase: `Draining` until its attempt is gone.
-        phase: Phase,
-        /// Its version.
-        version: LogIndex,
-    },
-    /// Accepted, with nothing to return.
-    Done,
-    /// A pool, an ownership rule or a data location has the requested specification.
-    Set {
-        /// Its version.
-        version: LogIndex,
-    },
-    /// Tasks of an array run again.
-    Rerun {
-        /// The array's version.
-        version: LogIndex,
-        /// Their number.
-        tasks: u32,
-    },
 }
 
 protocol::stored! { Command: 4 * 1024 * 1024 }

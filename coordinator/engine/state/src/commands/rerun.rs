@@ -2,10 +2,12 @@
 
 use protocol::ids::{Uid, WorkloadKey};
 use protocol::workload::IndexSet;
+use protocol::workload::SpecChanges;
 
 use super::context::CommandContext;
 use super::edit::invalid;
 use super::{Outcome, Refusal};
+use crate::level::Level;
 use crate::lifecycle::Phase;
 use crate::state::{Tasks, TimelineEvent, Workload};
 
@@ -16,6 +18,7 @@ impl CommandContext<'_> {
         uid: Uid,
         indexes: Option<&IndexSet>,
         request: Option<Uid>,
+        changes: Option<&SpecChanges>,
     ) -> Result<Outcome, Refusal> {
         let (array, tasks) = self.array(key, uid)?;
         if let Some((_, tasks)) = tasks.last_rerun.filter(|(last, _)| Some(*last) == request) {
@@ -33,8 +36,7 @@ impl CommandContext<'_> {
             );
             return Err(invalid("metadata.name", &problem));
         }
-        let chosen =
-            indexes.map_or_else(|| tasks.failed_or_left_out(), |indexes| tasks.unsuccessful().intersection(indexes));
+        let chosen = tasks.to_rerun(indexes);
         if chosen.is_empty() {
             let problem = match indexes {
                 Some(_) => "none of these tasks has failed or was cancelled, and only such tasks can be rerun",
@@ -47,6 +49,21 @@ impl CommandContext<'_> {
         pools.check_accepts_workloads(&array.pool).map_err(|error| invalid("spec.pool", &error))?;
         pools.check_may_submit(&array.pool, &key.namespace).map_err(|error| invalid("spec.pool", &error))?;
         let has_max_failed = array.spec.array.as_ref().is_some_and(|spec| spec.max_failed.is_some());
+        let mut varied = tasks.clone();
+        if self.state.level >= Level(8) {
+            if array.phase.is_terminal() {
+                // Others may have come to depend on the array since its end.
+                self.check_references(key, &array.spec)?;
+            }
+            let changes = changes.cloned().unwrap_or_default();
+            let owner = array.submitter.as_ref();
+            varied
+                .vary(&chosen, &changes, self.caller().or(owner), owner)
+                .map_err(|error| invalid("changes", &error))?;
+        }
+        let array = array.clone();
+        self.change_tasks(key, |tasks| *tasks = varied);
+        self.state.recount(&array);
         if array.phase.is_terminal() {
             let mut awaits = self.state.dependencies_of_new(key, &array.spec);
             awaits.retain(|name, _| array.awaits.contains_key(name));
@@ -56,6 +73,7 @@ impl CommandContext<'_> {
                 array.cancel_requested = false;
                 array.awaits = awaits;
             });
+            self.update_blocker(key);
             let now = self.now;
             self.change_tasks(key, |tasks| tasks.queue_again(now));
         }

@@ -65,6 +65,9 @@ impl CommandContext<'_> {
         if !problems.is_empty() {
             return Err(Refusal::Invalid(problems));
         }
+        if self.state.level < Level(8) && spec.folder_in_code().is_some() {
+            return Err(invalid("spec.workingDir", "together with spec.code, it needs `tidewater upgrade finish`"));
+        }
         let pool = self.pool_of(key, spec)?;
         self.check_references(key, spec)?;
         Ok(pool)

@@ -9,6 +9,7 @@ use protocol::workload::WorkloadSpec;
 
 use super::context::CommandContext;
 use super::{Command, Outcome, Refusal};
+use crate::state::encoded_size;
 use crate::state::{State, Workload, WorkloadRecord, stored_size};
 
 /// A workload of a list.
@@ -41,7 +42,7 @@ impl Command {
         let bytes = |metadata: &Option<Arc<ClientMetadata>>| metadata.as_deref().map_or(0, ClientMetadata::bytes);
         let is_new = |uid: &Uid| !state.by_uid.contains_key(uid);
         match self {
-            Command::As { command, .. } => command.added_bytes(state),
+            Command::As { command, .. } | Command::InPlaceOf { command, .. } => command.added_bytes(state),
             Command::WithMetadata { metadata, command } => {
                 command.added_bytes(state).into_iter().map(|(at, added)| (at, added + metadata.bytes())).collect()
             }
@@ -67,6 +68,7 @@ impl Command {
                 let spec = WorkloadSpec { manifest: Some(change.manifest.clone()), ..WorkloadSpec::default() };
                 vec![(&change.key.namespace, (stored_size(&spec) + change.metadata.bytes()).saturating_sub(before))]
             }
+            Command::Rerun { key, changes: Some(changes), .. } => vec![(&key.namespace, encoded_size(changes))],
             Command::CompleteDriver { key, application, .. } => vec![(&key.namespace, stored_size(application))],
             _ => vec![],
         }

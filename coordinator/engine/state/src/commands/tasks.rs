@@ -11,6 +11,8 @@ use super::Refusal;
 use super::cancel::AfterEnd;
 use super::context::CommandContext;
 use super::end::use_spec_retry;
+use crate::level::Level;
+use crate::state::KEPT_RUNS;
 use crate::state::{TaskRun, Tasks, TasksEnding, TimelineEvent, Workload};
 
 /// The most records of tasks that one log entry deletes. The planner proposes further entries.
@@ -65,7 +67,7 @@ impl CommandContext<'_> {
         let in_memory: Vec<_> = self.state.workloads.range(keys).map(|(_, task)| task.clone()).collect();
         for before in in_memory {
             self.change(&before.key, |task, _| {
-                task.inherit(tasks.spec.clone());
+                task.inherit(tasks.spec_of(task.variant));
                 if task.is_in_queue() {
                     task.pool = parent.pool.clone();
                 }
@@ -165,18 +167,40 @@ impl CommandContext<'_> {
         }
     }
 
-    /// Creates the task of a waiting index. It replaces the record of an earlier run.
+    /// Creates the task of a waiting index. It takes the name of an earlier run.
     pub(super) fn create_task(&mut self, parent: &WorkloadKey, run: TaskRun) -> Option<WorkloadKey> {
         let created = self.index;
         let mut submitted = self.state.submitted;
         let mut task = None;
         self.change(parent, |parent, _| task = parent.take_task(run, &mut submitted, created));
         self.state.submitted = submitted;
-        let task = task?;
+        let mut task = task?;
         let key = task.key.clone();
-        self.delete_task(&key);
+        match self.keep_earlier_run(parent, &key) {
+            Some(earlier) => task.remember(TimelineEvent::Replaces { earlier: earlier.name }, self.now),
+            None => self.delete_task(&key),
+        }
         self.add(task);
         Some(key)
+    }
+
+    /// Renames the last run of an array's task, if that has a log. Returns its new name.
+    fn keep_earlier_run(&mut self, parent: &WorkloadKey, task: &WorkloadKey) -> Option<WorkloadKey> {
+        let record = self.state.find(task).filter(|_| self.state.level >= Level(8))?;
+        let array = self.state.workload(parent).filter(|parent| parent.spec.array.is_some())?;
+        let run = TaskRun::of(record.uid(), array.uid)?;
+        let was_placed = record.cluster().is_some();
+        let kept = array.earlier_run_key(run)?;
+        let oldest = array.earlier_run_key(TaskRun { number: run.number.saturating_sub(KEPT_RUNS), ..run })?;
+        if self.state.find(&oldest).is_some() {
+            self.delete_task(&oldest);
+        }
+        if !was_placed || self.state.find(&kept).is_some() {
+            return None;
+        }
+        self.state.rename(task, &kept);
+        self.workload_changed(&kept);
+        Some(kept)
     }
 
     /// Deletes records of tasks if their parent is deleted, and the parent's own after the last.

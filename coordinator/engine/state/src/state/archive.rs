@@ -72,7 +72,7 @@ pub struct Archived {
     /// Its metadata, if that was changed after its record was written.
     #[n(7, default, level = 4)]
     pub metadata: Option<Arc<ClientMetadata>>,
-    /// True if it is a task. Its record has no specification: see [`State::task_spec`].
+    /// True if it is a task. Its record has no specification: see [`Workload::inherit_from`].
     #[n(70, default, level = 7)]
     pub is_task: bool,
 }
@@ -211,6 +211,15 @@ impl State {
         let bytes = (u64::from(archived.bytes) + metadata.bytes()).saturating_sub(before);
         (archived.bytes, archived.version) = (u32::try_from(bytes).unwrap_or(u32::MAX), version);
         self.indices.counts.add(&key.namespace, archived.bytes.into());
+    }
+
+    /// Gives an archived workload another name. Its record on disk keeps the old one.
+    pub(super) fn rename_archived(&mut self, from: &WorkloadKey, to: &WorkloadKey) {
+        let Some(archived) = self.archive.by_key.remove(from) else { return };
+        self.indices.remove_archived(from, &archived);
+        self.indices.insert_archived(to, &archived);
+        self.by_uid.insert(archived.uid, to.clone());
+        self.archive.by_key.insert(to.clone(), archived);
     }
 
     /// Deletes an archived workload.

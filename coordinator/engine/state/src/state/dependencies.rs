@@ -3,15 +3,18 @@
 //!
 //! The success of a workload is recorded at once in those that depend on it, so it does not matter
 //! if its own record is deleted later. An end without success is recorded as well, but only to
-//! explain the wait once the record is deleted. It never ends the wait, because a workload with
-//! that name may be submitted again.
+//! explain the wait once the record is deleted. Unless any outcome will do, it doesn't end the wait, because a
+//! rerun may take that name. The waiting workload is *blocked* meanwhile, and so are its own dependents.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use protocol::api::FailedDependency;
 use protocol::ids::{ClusterName, WorkloadKey, WorkloadName};
+use protocol::workload::Dependency;
 use protocol::workload::WorkloadSpec;
 
 use super::{State, UnmetDependency, Workload, WorkloadRecord};
+use crate::level::Level;
 use crate::lifecycle::Phase;
 use crate::state::reasons::WaitCause;
 
@@ -23,8 +26,10 @@ impl State {
     /// Returns the dependencies for which a new workload has to wait.
     pub(crate) fn dependencies_of_new(&self, key: &WorkloadKey, spec: &WorkloadSpec) -> UnmetDependencies {
         let phase_of = |name: &WorkloadName| self.find(&key.sibling(name)).map(WorkloadRecord::phase);
-        let names = spec.depends_on.iter().map(|d| &d.workload);
-        let unmet = names.filter(|name| phase_of(name) != Some(Phase::Succeeded));
+        let is_met =
+            |dependency: &Dependency| phase_of(&dependency.workload).is_some_and(|phase| dependency.is_met_by(phase));
+        let unmet =
+            spec.depends_on.iter().filter(|dependency| !is_met(dependency)).map(|dependency| &dependency.workload);
         unmet.map(|name| (name.clone(), phase_of(name).filter(|phase| phase.is_terminal()))).collect()
     }
 
@@ -35,6 +40,46 @@ impl State {
             UnmetDependency { workload: name.clone(), phase, ended: ended.filter(|_| phase.is_none()) }
         });
         dependencies.collect()
+    }
+
+    /// Returns the failed or cancelled workload that keeps this one from starting, however far up its pipeline.
+    pub fn blocker(&self, workload: &Workload) -> Option<FailedDependency> {
+        if workload.phase != Phase::Queued {
+            return None;
+        }
+        workload.awaits.iter().find_map(|(name, ended)| {
+            let key = workload.key.sibling(name);
+            match self.find(&key).map(WorkloadRecord::phase).or(*ended)? {
+                Phase::Failed => Some(FailedDependency { workload: name.clone(), cancelled: false }),
+                Phase::Cancelled => Some(FailedDependency { workload: name.clone(), cancelled: true }),
+                _ => self.workload(&key)?.blocked_by.as_deref().cloned(),
+            }
+        })
+    }
+
+    /// Returns the value for [`Workload::blocked_by`].
+    pub(crate) fn blocker_to_record(&self, workload: &Workload) -> Option<Box<FailedDependency>> {
+        self.blocker(workload).filter(|_| self.level >= Level(8)).map(Box::new)
+    }
+
+    /// Warns about the dependencies of a new workload that nothing is about to meet.
+    pub fn dependency_warnings(&self, key: &WorkloadKey) -> Vec<String> {
+        let Some(workload) = self.workload(key) else { return vec![] };
+        let blocked =
+            self.blocker(workload).map(|blocker| format!("{blocker}: it waits until a rerun of that succeeds"));
+        let mut warnings = Vec::from_iter(blocked);
+        for name in workload.awaits.keys() {
+            match self.find(&key.sibling(name)) {
+                None => {
+                    warnings.push(format!("its dependency {name} does not exist: it waits until that is submitted"))
+                }
+                Some(WorkloadRecord::InMemory(other)) if other.spec.is_serving() => {
+                    warnings.push(format!("its dependency {name} runs until it is deleted, and never succeeds"));
+                }
+                Some(_) => {}
+            }
+        }
+        warnings
     }
 
     /// Returns the workload in whose cluster this one must run, and that cluster. Returns `None` if
@@ -115,7 +160,7 @@ impl State {
 impl Workload {
     /// Records the end of another workload, on which this one may depend.
     pub(crate) fn dependency_ended(&mut self, name: &WorkloadName, ended: Phase) {
-        if ended == Phase::Succeeded {
+        if self.spec.depends_on.iter().any(|dependency| dependency.workload == *name && dependency.is_met_by(ended)) {
             self.awaits.remove(name);
         } else if let Some(known) = self.awaits.get_mut(name) {
             *known = Some(ended);

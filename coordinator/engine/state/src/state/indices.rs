@@ -34,6 +34,10 @@ pub struct QueueKey {
 impl QueueKey {
     /// Returns the position of a queued workload.
     pub fn of(workload: &Workload) -> Self {
+        if workload.blocked_by.is_some() {
+            // It gets its position back once its pipeline goes on.
+            return Self::new(i32::MIN, UnixMs(u64::MAX), workload.order);
+        }
         Self::delayed_by(workload, workload.late_ms)
     }
 

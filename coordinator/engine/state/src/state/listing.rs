@@ -17,9 +17,13 @@ use crate::lifecycle::Phase;
 
 /// Returns the encoded size of a specification, in bytes, plus [`TASK_BYTES`] for each task of an array.
 pub fn stored_size(spec: &WorkloadSpec) -> u64 {
+    encoded_size(spec) + spec.array.as_ref().map_or(0, |array| u64::from(array.indexes.len()) * TASK_BYTES)
+}
+
+pub(crate) fn encoded_size(value: &impl Record) -> u64 {
     let mut writer = Writer::default();
-    spec.write(&mut writer);
-    writer.finish().0.len() as u64 + spec.array.as_ref().map_or(0, |array| u64::from(array.indexes.len()) * TASK_BYTES)
+    value.write(&mut writer);
+    writer.finish().0.len() as u64
 }
 
 /// The number and size of some workloads.

@@ -35,6 +35,7 @@ mod queue_entry;
 pub mod recently_ended;
 mod recovery;
 mod refusals;
+mod rename;
 mod restored;
 mod returned;
 mod runs;
@@ -82,6 +83,7 @@ pub use elastic_size::{Arrival, ElasticGroup, ElasticSize, KEPT_ARRIVALS, Resize
 pub(crate) use indices::Indices;
 pub use indices::QueueKey;
 pub use job::JobHistory;
+pub(crate) use listing::encoded_size;
 pub use listing::{WorkloadRecord, WorkloadRecords, stored_size};
 pub use metadata::{CLUSTER_KIND, MetadataStore, StoredMetadata};
 pub use objects::{MAX_OBJECT_BYTES, MAX_OBJECT_BYTES_OF_NAMESPACE, StoredObject, StoredObjects, WrittenObject};
@@ -99,7 +101,7 @@ pub use suspects::{
     FAILURE_MEMORY_MS, MAX_QUARANTINE_MS, MAX_SUSPECTS, NodeFailure, QUARANTINE_MS, Quarantine, Suspect, Suspects,
     Tenant,
 };
-pub use tasks::{FIRST_WINDOW, TASK_BYTES, TaskSet, Tasks};
+pub use tasks::{FIRST_WINDOW, KEPT_RUNS, MAX_VARIANTS, TASK_BYTES, TaskSet, Tasks};
 pub(crate) use tasks::{TaskRun, TaskSummary, TasksEnding};
 pub use timeline::{PreemptionReason, TimelineEntry, TimelineEvent};
 pub use used_objects::{CHANGED_OBJECT_MS, MISSING_OBJECT_MS};

@@ -5,7 +5,7 @@ use protocol::control::{LaunchOrder, Order, ResizeOrder, StopOrder};
 use protocol::ids::{ClusterName, CommandNumber};
 use protocol::workload::{NativeManifest, WorkloadSpec};
 
-use super::{Attempt, Contents, State, Workload};
+use super::{Attempt, State, Workload};
 
 impl State {
     /// Returns the commands that a cluster's agent has not confirmed, by number. A new leader sends
@@ -29,7 +29,7 @@ impl State {
             .filter(|(_, attempt)| attempt.incarnation == receiver.incarnation)
             .flat_map(|(workload, attempt)| {
                 let is_unconfirmed = attempt.revision == 0 && attempt.stop.is_none();
-                let launch = is_unconfirmed.then(|| (attempt.launch, launch_order(workload, attempt, &self.contents)));
+                let launch = is_unconfirmed.then(|| (attempt.launch, launch_order(self, workload, attempt)));
                 launch.into_iter().chain(resize_orders(workload, attempt)).chain(stop_order(workload, attempt))
             })
             .collect();
@@ -41,15 +41,20 @@ impl State {
 /// Returns the order that starts an attempt. Its specification names the workload's pool even if an
 /// ownership rule chose it, so that the attempt knows in which pool it runs, and has the grace
 /// periods that this pool allows.
-pub(crate) fn launch_order(workload: &Workload, attempt: &Attempt, contents: &Contents) -> Order {
+pub(crate) fn launch_order(state: &State, workload: &Workload, attempt: &Attempt) -> Order {
     let mut spec =
         WorkloadSpec { pool: Some(workload.pool.clone().into()), is_of_task: false, ..(*workload.spec).clone() };
     if let Some(max) = attempt.max_grace_period {
         spec.limit_grace_period(max);
     }
+    if let Some(task) = &workload.task
+        && let Some(parent) = state.parent_of(&workload.key)
+    {
+        spec.set_parameters(&parent.parameters_of(task.index, workload.variant));
+    }
     spec.objects.extend(attempt.copied_objects.iter().cloned());
     for object in &mut spec.objects {
-        object.content = contents.get(&workload.key.namespace, &object.digest).cloned();
+        object.content = state.contents.get(&workload.key.namespace, &object.digest).cloned();
     }
     Order::Launch(Box::new(LaunchOrder {
         attempt: workload.attempt_id(attempt.number),

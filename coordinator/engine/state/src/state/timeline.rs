@@ -281,6 +281,20 @@ pub enum TimelineEvent {
         /// The number of tasks that don't start for that reason.
         cancelled: u32,
     },
+    /// It is a rerun that has taken the name of an earlier run.
+    #[n(97, level = 8)]
+    Replaces {
+        /// The new name of the earlier run.
+        earlier: protocol::ids::WorkloadName,
+    },
+    /// A person cancelled it, and said why.
+    #[n(98, level = 8)]
+    CancelExplained {
+        /// The user; empty if unknown.
+        by: String,
+        /// The user's words.
+        reason: String,
+    },
 }
 
 /// Why a workload may be preempted for another one.

@@ -19,7 +19,10 @@ impl fmt::Display for TimelineEvent {
                 write!(f, "back in the queue after the {class} failure of attempt {attempt}")
             }
             TimelineEvent::CancelRequested => f.write_str("cancel requested"),
-            TimelineEvent::ClusterLost { cluster } => write!(f, "lost contact with {cluster} for longer than a lease"),
+            TimelineEvent::CancelExplained { by, reason } if by.is_empty() => write!(f, "cancelled: {reason}"),
+            TimelineEvent::CancelExplained { by, reason } => write!(f, "cancelled by {by}: {reason}"),
+            TimelineEvent::Replaces { earlier } => write!(f, "the earlier run and its log are kept as {earlier}"),
+            TimelineEvent::ClusterLost { cluster } => write!(f, "lost contact with {cluster}"),
             TimelineEvent::ClusterReturned { cluster } => write!(f, "contact with {cluster} is restored"),
             TimelineEvent::Preempted { attempt, by, pool, reason } => {
                 write!(f, "attempt {attempt} is preempted by {by} of pool {pool}: {reason}")
@@ -143,13 +146,13 @@ impl fmt::Display for PreemptionReason {
                 f.write_str("it fits on other nodes, and the other workload fits only here")
             }
             PreemptionReason::StrandsGpus => {
-                f.write_str("its cpu or memory kept the other workload from GPUs to which that is entitled")
+                f.write_str("its cpu or memory kept the other workload from GPUs that its pool is entitled to")
             }
             PreemptionReason::BeyondReservation => {
                 f.write_str("its pool exceeded its reservation, and the other workload is within that of its own pool")
             }
             PreemptionReason::Turn => {
-                f.write_str("it has had its turn, and the other workload's pool is further behind")
+                f.write_str("it has had its turn, and the other workload's pool has had less of its share")
             }
             PreemptionReason::Backfilled => {
                 f.write_str("it was backfilled, and has to end when the workload ahead of it can start")

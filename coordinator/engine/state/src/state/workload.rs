@@ -136,6 +136,14 @@ pub struct Workload {
     #[serde(skip)]
     #[n(93, default, level = 8)]
     pub dropped_runs_ms: u64,
+    /// The result of [`State::blocker`](super::State::blocker). Its dependents take it from here, without a search.
+    #[serde(skip)]
+    #[n(94, default, level = 8)]
+    pub blocked_by: Option<Box<protocol::api::FailedDependency>>,
+    /// For a task that was rerun with changes or by another user, the number of its variant in the array.
+    #[serde(skip)]
+    #[n(95, default, critical, level = 8)]
+    pub variant: Option<u32>,
 }
 
 impl Workload {
@@ -178,6 +186,8 @@ impl Workload {
             refusals: None,
             additions: None,
             dropped_runs_ms: 0,
+            blocked_by: None,
+            variant: None,
             tasks: None,
             task: None,
             job: None,
@@ -200,7 +210,10 @@ impl Workload {
             Some(task) if task.is_job_index => super::TASK_BYTES,
             // An array counts all its tasks from the start.
             Some(_) => 0,
-            None => super::stored_size(&self.spec) + self.metadata.as_deref().map_or(0, ClientMetadata::bytes),
+            None => {
+                let variants = self.tasks.as_ref().map_or(0, |tasks| tasks.variant_bytes());
+                super::stored_size(&self.spec) + self.metadata.as_deref().map_or(0, ClientMetadata::bytes) + variants
+            }
         }
     }
 
@@ -223,6 +236,13 @@ impl Workload {
     pub fn given_up(&self) -> Option<&TimelineEvent> {
         let last = &self.timeline.last()?.what;
         matches!(last, TimelineEvent::GivenUp { .. }).then_some(last)
+    }
+
+    /// Returns the event with a user's reason for cancelling it.
+    pub fn cancel_reason(&self) -> Option<&TimelineEvent> {
+        let events = self.timeline.iter().filter(|_| self.cancel_requested).map(|entry| &entry.what);
+        let mut latest = events.rev().take_while(|event| **event != TimelineEvent::CancelRequested);
+        latest.find(|event| matches!(event, TimelineEvent::CancelExplained { .. }))
     }
 
     /// Returns why it failed, if its last attempt was ended for being idle.

@@ -249,7 +249,7 @@ impl History {
                 spec.expected_duration = (*duration > 0).then(|| Span(*duration * 20_000));
                 // Sometimes this is the workload itself, or completes a cycle. Then it is rejected.
                 let after = NAMES.get(*after).filter(|_| *after < FEW_NAMES);
-                spec.depends_on = after.map(|n| Dependency { workload: key(n).name }).into_iter().collect();
+                spec.depends_on = after.map(|n| Dependency::on_success(key(n).name)).into_iter().collect();
                 spec.ttl_after_finished = Some(Span(*ttl)).filter(|_| *ttl > 30_000);
                 let read =
                     DATA.get(reads / 2).map(|n| DataNeed { data: data_key(n), require: reads.is_multiple_of(2) });

@@ -92,7 +92,7 @@ pub fn spec_of(words: &[&str]) -> WorkloadSpec {
     spec.time_limit = option(words, "stops").map(|ms| Span(number(ms)));
     spec.retries.limit = option(words, "retries").map_or(0, number);
     let names = option(words, "after").into_iter().flat_map(|names| names.split(','));
-    spec.depends_on = names.map(|n| Dependency { workload: WorkloadName::new(n).unwrap() }).collect();
+    spec.depends_on = names.map(|n| Dependency::on_success(WorkloadName::new(n).unwrap())).collect();
     spec.placement.same_cluster_as = option(words, "beside").map(|n| WorkloadName::new(n).unwrap());
     spec.placement.spread = if words.contains(&"apart") { Spread::Nodes } else { Spread::None };
     spec.checkpoint_interval = option(words, "saves").map(|ms| Span(number(ms)));

@@ -4,6 +4,7 @@
 mod names;
 mod set;
 pub(super) mod specs;
+mod variants;
 mod window;
 
 use std::sync::Arc;
@@ -15,9 +16,11 @@ use protocol::progress::JobVerdict;
 use protocol::workload::{IndexSet, WorkloadSpec};
 use record::Record;
 
+pub use names::KEPT_RUNS;
 pub(crate) use names::TaskRun;
 pub(super) use names::scatter;
 pub use set::TaskSet;
+pub use variants::MAX_VARIANTS;
 pub use window::{Backlog, FIRST_WINDOW};
 
 use super::job::{Tally, counts_for};
@@ -75,6 +78,9 @@ pub struct Tasks {
     /// The failed indexes that the latest rerun left alone. They don't count towards `maxFailed` again.
     #[n(21, default, level = 8)]
     pub(crate) earlier_failures: u32,
+    /// The changes and users of reruns. The records of tasks refer to their positions, so none is ever removed.
+    #[n(22, default, critical, level = 8)]
+    variants: Arc<Vec<variants::Variant>>,
     #[n(skip)]
     pub(crate) spec: Arc<WorkloadSpec>,
 }
@@ -153,9 +159,12 @@ impl Tasks {
         self.ending = None;
     }
 
-    /// Returns the indexes that a rerun chooses by default.
-    pub(crate) fn failed_or_left_out(&self) -> IndexSet {
-        IndexSet::from_ranges(self.failed.ranges().chain(self.left_out.ranges()))
+    /// Returns the indexes that a rerun chooses among these, or by default.
+    pub fn to_rerun(&self, indexes: Option<&IndexSet>) -> IndexSet {
+        match indexes {
+            Some(indexes) => self.unsuccessful().intersection(indexes),
+            None => IndexSet::from_ranges(self.failed.ranges().chain(self.left_out.ranges())),
+        }
     }
 
     /// Puts the tasks that are created from now on at the end of the queue.

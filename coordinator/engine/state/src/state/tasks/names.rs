@@ -12,6 +12,9 @@ use crate::state::{State, Workload, WorkloadRecord};
 /// How much of the parent's name a stem has. With tag and index that makes 47 characters, KubeRay's limit.
 const KEPT_OF_NAME: usize = 30;
 
+/// The number of a task's earlier runs whose records are kept.
+pub const KEPT_RUNS: u32 = 3;
+
 fn key_with(namespace: &Namespace, stem: &WorkloadName, suffix: impl std::fmt::Display) -> Option<WorkloadKey> {
     Some(WorkloadKey { namespace: namespace.clone(), name: WorkloadName::new(format!("{stem}-{suffix}")).ok()? })
 }
@@ -37,7 +40,7 @@ pub(in crate::state) fn scatter(value: u128) -> u128 {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TaskRun {
     pub(crate) index: u32,
-    number: u32,
+    pub(crate) number: u32,
 }
 
 impl TaskRun {
@@ -56,6 +59,11 @@ impl Workload {
     /// Returns the name of its task with this index, whether that exists or not. `None` unless it is a parent.
     pub fn task_key(&self, index: u32) -> Option<WorkloadKey> {
         key_with(&self.key.namespace, &self.tasks.as_ref()?.stem, index)
+    }
+
+    /// Returns the name under which a run of one of its tasks stays after a rerun.
+    pub(crate) fn earlier_run_key(&self, run: TaskRun) -> Option<WorkloadKey> {
+        key_with(&self.key.namespace, &self.tasks.as_ref()?.stem, format_args!("{}-run{}", run.index, run.number))
     }
 
     /// Returns the names that it owns for its tasks.

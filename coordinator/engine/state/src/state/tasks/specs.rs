@@ -25,7 +25,9 @@ impl Workload {
     /// Derives the specification of its tasks from its own.
     pub(crate) fn derive_task_spec(&mut self) {
         if let Some(tasks) = &mut self.tasks {
-            Arc::make_mut(tasks).spec = Arc::new(self.spec.for_tasks());
+            let tasks = Arc::make_mut(tasks);
+            tasks.spec = Arc::new(self.spec.for_tasks());
+            tasks.derive_variants();
         }
     }
 
@@ -34,12 +36,20 @@ impl Workload {
         self.spec = spec;
         self.fit_gang_to_remainder();
     }
+
+    /// Completes the record of an archived task, which lacks its specification. Its parent may have been renamed since.
+    pub fn inherit_from(&mut self, parent: &Workload) {
+        let Some((tasks, task)) = parent.tasks.as_ref().zip(self.task.as_mut()) else { return };
+        Arc::make_mut(task).parent = parent.key.name.clone();
+        self.inherit(tasks.spec_of(self.variant));
+    }
 }
 
 impl State {
-    /// Returns the specification of the task with this name. The record of an archived task lacks it.
+    /// Returns the specification of the task with this name, if it is in memory.
     pub fn task_spec(&self, task: &WorkloadKey) -> Option<Arc<WorkloadSpec>> {
-        Some(self.parent_of(task)?.tasks.as_ref()?.spec.clone())
+        let variant = self.workload(task).and_then(|task| task.variant);
+        Some(self.parent_of(task)?.tasks.as_ref()?.spec_of(variant))
     }
 
     /// Gives the tasks of a decoded state their specifications. Returns a task that has no parent, if there is one.
@@ -52,7 +62,7 @@ impl State {
             self.workloads().filter_map(|w| w.parent_key().map(|parent| (w.key.clone(), parent))).collect();
         for (key, parent) in tasks {
             let Some(tasks) = self.workload(&parent).and_then(|parent| parent.tasks.as_ref()) else { return Err(key) };
-            let spec = tasks.spec.clone();
+            let spec = tasks.spec_of(self.workloads[&key].variant);
             Arc::make_mut(&mut self.workloads[&key]).inherit(spec);
         }
         Ok(())

@@ -86,6 +86,7 @@ impl State {
             left_out: Default::default(),
             earlier_failures: 0,
             spec: Arc::new(spec.for_tasks()),
+            variants: Default::default(),
         }
     }
 
@@ -129,17 +130,19 @@ impl Workload {
             count: tasks.count,
             is_job_index: self.spec.array.is_none(),
         };
+        let variant = tasks.variant_of(run.index);
         let workload = Workload {
+            variant,
             order: tasks.next_order,
             not_before: self.not_before,
             awaits: self.awaits.clone(),
             in_doubt: self.in_doubt,
             skipped: self.skipped,
-            submitter: self.submitter.clone(),
+            submitter: tasks.variant(variant).map_or(&self.submitter, |variant| &variant.submitter).clone(),
             claim_cluster,
             task: Some(Arc::new(task)),
             job: progress.map(|progress| Arc::new(JobHistory { progress, members: None })),
-            ..Workload::new(key, run.uid(self.uid), tasks.spec.clone(), self.pool.clone(), created, tasks.queued_at)
+            ..Workload::new(key, run.uid(self.uid), tasks.spec_of(variant), self.pool.clone(), created, tasks.queued_at)
         };
         tasks.next_order += 1;
         tasks.waiting.remove(run.index);

@@ -30,21 +30,53 @@ pub fn dialog() -> Markup {
     }
 }
 
+fn api_path(workload: &Workload) -> String {
+    format!("{ROOT}/namespaces/{}/workloads/{}", workload.key.namespace, workload.key.name)
+}
+
+fn may_change(api: &Api, workload: &Workload) -> bool {
+    may(api, Role::Submitter, Target::Workload(&workload.key.namespace, Some(&workload.pool)))
+}
+
+/// Renders the box that selects a workload for the actions [`of_selection`], unless it has ended.
+pub fn checkbox(api: &Api, workload: &Workload) -> Markup {
+    html! {
+        @if may_change(api, workload) {
+            input type="checkbox" data-select=(api_path(workload)) aria-label={ "Select " (workload.key) } disabled[workload.phase.is_terminal()];
+        }
+    }
+}
+
+/// Renders the actions on the selected workloads of a list.
+pub fn of_selection(api: &Api) -> Markup {
+    html! {
+        @if may(api, Role::Submitter, Target::Shared) {
+            form #selection .actions aria-label="Actions on the selected workloads" {
+                label { input #select-all type="checkbox"; "Select all" }
+                @for action in ["Hold", "Release", "Cancel"] { button type="button" data-each=(action) { (action) } }
+                label { "Priority" input type="number" name="priority" required; }
+                button { "Set priority" }
+            }
+        }
+    }
+}
+
 /// Renders the actions of a workload. The style hides those that don't suit its current phase.
 pub fn of_workload(api: &Api, workload: &Workload) -> Markup {
     let key = &workload.key;
-    let path = format!("{ROOT}/namespaces/{}/workloads/{}", key.namespace, key.name);
-    let may_change = may(api, Role::Submitter, Target::Workload(&key.namespace, Some(&workload.pool)));
+    let path = api_path(workload);
     html! {
-        @if may_change && workload.task.is_none() {
+        @if may_change(api, workload) && workload.task.is_none() {
             div.actions role="group" aria-label="Actions" {
                 button.if-active data-post={ (path) "/hold" } data-ask={ "Hold " (key) "? If it runs, it is stopped." } { "Hold" }
                 button.if-held data-post={ (path) "/release" } { "Release" }
-                button.if-live data-post={ (path) "/cancel" } data-ask={ "Cancel " (key) "? This is final." } { "Cancel" }
+                button.if-live data-post={ (path) "/cancel" } data-ask={ "Cancel " (key) "? This is final." } data-reason { "Cancel" }
                 @if workload.tasks.is_some() {
                     button.if-failed-tasks data-post={ (path) "/rerun" } data-ask={ "Run the failed tasks of " (key) " again?" } { "Rerun failed tasks" }
                 } @else {
                     button.if-ended data-copy=(path) data-ask={ "Submit a copy of " (key) "?" } { "Rerun" }
+                    button.if-failed data-copy=(path) data-replace
+                        data-ask={ "Run " (key) " again under its own name? The workloads that depend on it can then start." } { "Rerun in place" }
                 }
                 form.if-live data-priority=(path) {
                     label { "Priority" input type="number" name="priority" value=(workload.spec.priority) required; }

@@ -114,23 +114,44 @@ function fail(problem) {
 /**
  * Submits a copy of an ended workload, and opens its page.
  * @param {string} path
+ * @param {boolean} replace True if the copy takes the workload's name.
  * @returns {Promise<void>}
  */
-async function rerun(path) {
-  const copy = await (await send("GET", `${path}/copy`)).text();
-  const created = await (await send("POST", path.replace(/workloads\/[^/]+$/, "submissions"), copy)).json();
+async function rerun(path, replace) {
+  const created = await (await send("POST", `${path}/copy`, JSON.stringify({ replace }))).json();
   await leave(`/workloads/${created.metadata.namespace}/${created.metadata.name}`);
+}
+
+/**
+ * Posts an action. A cancellation has its reason in the query, and other actions in the body.
+ * @param {string} path
+ * @param {string} reason
+ * @returns {Promise<Response>}
+ */
+function act(path, reason) {
+  if (path.endsWith("/cancel")) return send("POST", `${path}?${new URLSearchParams({ reason })}`, "{}");
+  return send("POST", path, JSON.stringify(reason ? { reason } : {}));
+}
+
+/**
+ * @param {string} path
+ * @param {HTMLFormElement} form The form with the new priority.
+ * @returns {Promise<Response>}
+ */
+function setPriority(path, form) {
+  const patch = { spec: { priority: find(form, "[name=priority]", HTMLInputElement).valueAsNumber } };
+  return send("PATCH", path, JSON.stringify(patch), "application/merge-patch+json");
 }
 
 document.addEventListener("click", ({ target }) => {
   if (!(target instanceof HTMLButtonElement)) return;
-  const { post, copy, ask: question, reason, close } = target.dataset;
+  const { post, copy, ask: question, reason, replace, close } = target.dataset;
   if (close !== undefined) dialog.close();
   if (!post && !copy) return;
   /** @type {(reason: string) => Promise<void>} */
   const action = async (why) => {
-    if (copy) return rerun(copy);
-    await send("POST", String(post), JSON.stringify(why ? { reason: why } : {}));
+    if (copy) return rerun(copy, replace !== undefined);
+    await act(String(post), why);
     await leave();
   };
   if (question) ask({ question, asksReason: reason !== undefined }, action);
@@ -179,9 +200,8 @@ document.addEventListener("submit", (event) => {
   const { priority: path, submit: root } = form.dataset;
   if (path) {
     event.preventDefault();
-    const patch = { spec: { priority: find(form, "input", HTMLInputElement).valueAsNumber } };
     run(form, fail, async () => {
-      await send("PATCH", path, JSON.stringify(patch), "application/merge-patch+json");
+      await setPriority(path, form);
       await leave();
     });
   } else if (root) {
@@ -192,3 +212,51 @@ document.addEventListener("submit", (event) => {
     run(form, (message) => (problem.textContent = message), () => submit(form, onlyChecks));
   }
 });
+
+/**
+ * Returns the boxes of the workloads that can be selected.
+ * @returns {HTMLInputElement[]}
+ */
+function selectable() {
+  return [...document.querySelectorAll("input")].filter((box) => box.dataset.select && !box.disabled);
+}
+
+/**
+ * Asks, and applies an action to each selected workload. Those that refuse it stay selected, and don't stop the others.
+ * @param {string} verb
+ * @param {(path: string, reason: string) => Promise<Response>} action
+ * @returns {void}
+ */
+function forSelected(verb, action) {
+  const boxes = selectable().filter((box) => box.checked);
+  if (!boxes.length) return ask({ question: "Select workloads first." });
+  const question = `${verb} ${boxes.length} ${boxes.length === 1 ? "workload" : "workloads"}?`;
+  ask({ question, asksReason: verb === "Cancel" }, async (reason) => {
+    const problems = [];
+    for (const box of boxes.filter((box) => box.checked)) {
+      const path = String(box.dataset.select);
+      try {
+        await action(path, reason);
+        box.checked = false;
+      } catch (error) {
+        problems.push(`${path.split("/").pop()}: ${error instanceof Error ? error.message : error}`);
+      }
+    }
+    if (problems.length) throw new Error(`${problems.length} of ${boxes.length} are unchanged.\n${problems.join("\n")}`);
+    await leave();
+  });
+}
+
+const selection = document.getElementById("selection");
+if (selection instanceof HTMLFormElement) {
+  const all = find(selection, "#select-all", HTMLInputElement);
+  all.addEventListener("change", () => selectable().forEach((box) => (box.checked = all.checked)));
+  selection.addEventListener("click", ({ target }) => {
+    const verb = target instanceof HTMLElement && target.dataset.each;
+    if (verb) forSelected(verb, (path, reason) => act(`${path}/${verb.toLowerCase()}`, reason));
+  });
+  selection.addEventListener("submit", (event) => {
+    event.preventDefault();
+    forSelected("Set the priority of", (path) => setPriority(path, selection));
+  });
+}

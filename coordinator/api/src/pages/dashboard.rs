@@ -34,8 +34,8 @@ pub async fn get(api: Api, Query(params): Query<Params>) -> Result<Response, Api
             (cells::legend())
             div #clusters { (part("clusters")) }
         }
-        section #queue aria-label="Queue" { (part("queue")) }
         section #recent aria-label="Running and recent" { (part("recent")) }
+        section #queue aria-label="Queue" { (part("queue")) }
     };
     Ok(frame::respond(frame::page(&api, ("Tidewater", "/"), &queue::address("/events", start), &body)))
 }

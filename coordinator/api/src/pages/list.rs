@@ -1,109 +1,22 @@
-//! `/ui/workloads`: all workloads, with search, filters and pages. The filters need only what stays in memory of an
-//! archived workload, so a page reads no more than its own rows from the disk.
-
-use std::cmp::Reverse;
+//! `/ui/workloads`: all workloads, with filters, pages, and actions on several at once.
 
 use axum::extract::Query;
 use axum::response::Response;
-use coordinator::handle::{Consistency, ViewCopy};
+use coordinator::handle::Consistency;
 use engine::Phase;
-use engine::state::WorkloadRecord;
 use maud::{Markup, html};
-use protocol::ids::{ClusterName, PoolName, WorkloadKey};
+use protocol::ids::ClusterName;
 
+use super::actions;
 use super::dashboard::{link, phase, since};
+use super::search::Search;
 use super::{forms, frame, model};
-use crate::archive::FoundWorkload;
 use crate::errors::ApiError;
 use crate::objects::WorkloadCopy;
 use crate::params::Params;
-use crate::watch::WorkloadFilter;
-use crate::workloads::parse_key;
 use crate::{Api, format};
 
 const PATH: &str = "/ui/workloads";
-const PAGE_SIZE: usize = 50;
-
-/// The position of a workload in the list. Its version is 0 if the list is ordered by name.
-type Position<K> = (Reverse<u64>, K);
-
-struct Search {
-    words: Vec<String>,
-    filter: WorkloadFilter,
-    phase: Option<Phase>,
-    pool: Option<PoolName>,
-    cluster: Option<ClusterName>,
-    is_by_name: bool,
-    after: Option<Position<WorkloadKey>>,
-}
-
-/// The workloads of a page.
-struct Found {
-    workloads: Vec<FoundWorkload>,
-    /// The number of matches on all pages.
-    count: usize,
-    /// The position of the last one, if more follow.
-    last: Option<String>,
-}
-
-impl Search {
-    fn of(api: &Api, params: &Params) -> Result<Self, ApiError> {
-        let invalid = |name: &str| ApiError::Malformed(format!("parameter {name} is invalid: use the form above"));
-        let phase =
-            |text| Phase::ALL.into_iter().find(|phase| phase.to_string() == text).ok_or_else(|| invalid("phase"));
-        let after = |text: &str| {
-            let (version, key) = text.split_once('/')?;
-            Some((Reverse(version.parse().ok()?), parse_key(key)?))
-        };
-        Ok(Self {
-            words: params.text("q").unwrap_or_default().split([' ', '/']).take(16).map(str::to_lowercase).collect(),
-            filter: WorkloadFilter {
-                namespace: params.parsed("namespace")?,
-                tenant: api.tenant(),
-                ..WorkloadFilter::default()
-            },
-            phase: params.text("phase").map(phase).transpose()?,
-            pool: params.parsed("pool")?,
-            cluster: params.parsed("cluster")?,
-            is_by_name: params.text("sort") == Some("name"),
-            after: params.text("after").map(|text| after(text).ok_or_else(|| invalid("after"))).transpose()?,
-        })
-    }
-
-    fn run(&self, api: &Api, copy: &ViewCopy) -> Found {
-        let state = &copy.state;
-        let is_below = |pool: &PoolName, own| state.accounts.lineage(&state.pools, own).any(|above| above == pool);
-        let matches = self.filter.list(state, None).filter(|record| {
-            let key = record.key();
-            self.phase.is_none_or(|phase| record.phase() == phase)
-                && self.cluster.as_ref().is_none_or(|cluster| record.cluster() == Some(cluster))
-                && self.pool.as_ref().is_none_or(|pool| record.pool().is_some_and(|own| is_below(pool, own)))
-                && self
-                    .words
-                    .iter()
-                    .all(|word| key.name.as_str().contains(word) || key.namespace.as_str().contains(word))
-        });
-        let mut count = 0;
-        let mut page: Vec<(Position<&WorkloadKey>, WorkloadRecord<'_>)> = vec![];
-        let after = self.after.as_ref().map(|(version, key)| (*version, key));
-        for record in matches {
-            count += 1;
-            let position = (Reverse(if self.is_by_name { 0 } else { record.version().0 }), record.key());
-            if Some(position) > after && page.get(PAGE_SIZE).is_none_or(|(beyond, _)| position < *beyond) {
-                page.insert(page.partition_point(|(other, _)| *other < position), (position, record));
-                page.truncate(PAGE_SIZE + 1);
-            }
-        }
-        let has_more = page.len() > PAGE_SIZE;
-        page.truncate(PAGE_SIZE);
-        let last = page.last().filter(|_| has_more).map(|((Reverse(version), key), _)| format!("{version}/{key}"));
-        let view = copy.view();
-        let workloads = api
-            .reasons()
-            .with(&view, |waiting| page.iter().map(|(_, record)| FoundWorkload::of(&view, *record, waiting)).collect());
-        Found { workloads, count, last }
-    }
-}
 
 pub async fn get(api: Api, Query(params): Query<Params>) -> Response {
     let params = params.trimmed();
@@ -112,6 +25,8 @@ pub async fn get(api: Api, Query(params): Query<Params>) -> Response {
         "Search",
         &html! {
             (forms::text(&params, "q", "Name", "part of a name"))
+            (forms::text(&params, "user", "User", "all"))
+            (forms::text(&params, "label", "Label", "team=vision"))
             (forms::text(&params, "namespace", "Namespace", "all"))
             (forms::text(&params, "pool", "Pool", "all"))
             (forms::text(&params, "cluster", "Cluster", "all"))
@@ -123,31 +38,40 @@ pub async fn get(api: Api, Query(params): Query<Params>) -> Response {
 }
 
 async fn content(api: &Api, params: &Params) -> Result<Markup, ApiError> {
-    let search = Search::of(api, params)?;
+    let search = Search::from_params(api, params)?;
     let copy = api.read_with_reasons(Consistency::Stale, |view, _| Box::new(view.copy())).await?;
     let (reader, now) = (api.clone(), copy.view().now);
-    let found = api.compute(move || search.run(&reader, &copy)).await?;
-    let copies = api.load_workloads(found.workloads).await?;
-    let headers = ["Workload", "Phase", "Pool", "Cluster", "Request", "#Priority", "#Age", "Status"];
+    let found = api.compute(move || search.run(&reader, &copy)).await??;
+    let headers =
+        ["Workload", "Phase", "User", "Pool", "Cluster", "Request", "#Priority", "#Age", "#Run time", "Status"];
+    let count = found.count.unwrap_or(found.workloads.len());
     Ok(html! {
-        p.note role="status" { (format::number(found.count as u64)) @if found.count == 1 { " workload" } @else { " workloads" } }
-        @if !copies.is_empty() { (forms::table("Workloads", &headers, &html! { @for copy in &copies { (row(copy, now)) } })) }
+        p.note role="status" {
+            (format::number(count as u64)) @if count == 1 { " workload" } @else { " workloads" }
+            @if found.count.is_none() && found.last.is_some() { " on this page; the next one goes on with the search" }
+        }
+        @if !found.workloads.is_empty() {
+            (actions::of_selection(api))
+            (forms::table("Workloads", &headers, &html! { @for copy in &found.workloads { (row(api, copy, now)) } }))
+        }
         (forms::pages(params, PATH, found.last))
     })
 }
 
-fn row(copy: &WorkloadCopy, now: protocol::ids::UnixMs) -> Markup {
+fn row(api: &Api, copy: &WorkloadCopy, now: protocol::ids::UnixMs) -> Markup {
     let (workload, status) = (&copy.workload, copy.status());
     let row = model::row(workload, None);
     html! {
         tr {
-            td.nowrap { (link(&row)) }
+            td.nowrap { (actions::checkbox(api, workload)) (link(&row)) }
             td { (phase(row.phase)) }
+            td.nowrap { (status.submitted_by.as_deref().unwrap_or("–")) }
             td.nowrap { (workload.pool) }
             td.nowrap { (row.cluster.as_ref().map_or("–", ClusterName::as_str)) }
             td.nowrap { (row.request) }
             td.num { (workload.spec.priority) }
             td.num.nowrap { (since(now, workload.submitted_at)) }
+            td.num.nowrap { (status.run_time(now.time()).map_or("–".into(), |time| format::span(time.as_millis() as u64))) }
             td.why { span.brief title=(status.message) { (status.message) } }
         }
     }

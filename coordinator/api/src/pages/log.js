@@ -1,8 +1,9 @@
 // The live log on the page of a workload. It shares a module with `console.js`, and inserts only text.
 
+const logElement = document.getElementById("log");
+const LOG_LINES = Number(logElement?.dataset.lines);
 /** The most characters of a log on the page. */
-const MAX_LOG = 500_000;
-const LOG_LINES = 1000;
+const MAX_LOG = 500 * LOG_LINES;
 const POLL_MS = 1000;
 const MAX_PAUSE_MS = 30_000;
 /** The time between two updates of a log on the page. */
@@ -93,7 +94,8 @@ async function follow(log, problem) {
     if (!attempt || shown.isComplete || document.hidden) continue;
     reading = new AbortController();
     try {
-      const query = `attempt=${attempt}&follow=true&tailLines=${LOG_LINES}&cursor=${shown.cursor}`;
+      const worker = log.dataset.worker ? `&worker=${log.dataset.worker}` : "";
+      const query = `attempt=${attempt}${worker}&follow=true&tailLines=${LOG_LINES}&cursor=${shown.cursor}`;
       const response = await fetch(`${log.dataset.path}?${query}`, { signal: reading.signal });
       problem.textContent = response.ok ? "" : (await response.json()).message;
       // Each refusal is a line in the audit log.
@@ -111,6 +113,36 @@ async function follow(log, problem) {
   }
 }
 
-const logElement = document.getElementById("log");
+/**
+ * Shows only the lines that contain the text of a field, in any case. New lines are searched as they arrive.
+ * @param {HTMLElement} log
+ * @param {HTMLElement} matches
+ * @param {HTMLInputElement} field
+ * @param {HTMLElement} count
+ * @returns {void}
+ */
+function search(log, matches, field, count) {
+  /** @type {() => void} */
+  const update = () => {
+    const wanted = field.value.toLowerCase();
+    const lines = wanted ? (log.textContent ?? "").split("\n") : [];
+    const found = lines.filter((line) => line.toLowerCase().includes(wanted));
+    log.hidden = Boolean(wanted);
+    matches.hidden = !wanted;
+    matches.textContent = found.join("\n");
+    count.textContent = wanted ? `${found.length} matching ${found.length === 1 ? "line" : "lines"}` : "";
+  };
+  field.addEventListener("input", update);
+  new MutationObserver(update).observe(log, { childList: true });
+  update();
+}
+
+const logMatches = document.getElementById("log-matches");
+const logSearch = document.querySelector("[name=q]");
+const logCount = document.getElementById("log-count");
+if (logElement && logMatches && logCount && logSearch instanceof HTMLInputElement) {
+  search(logElement, logMatches, logSearch, logCount);
+}
+
 const logProblem = document.getElementById("log-problem");
 if (logElement && logProblem) follow(logElement, logProblem);

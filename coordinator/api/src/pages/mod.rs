@@ -14,9 +14,11 @@ mod forms;
 pub(crate) mod frame;
 mod gpus;
 mod list;
+mod log;
 mod model;
 mod pools;
 mod queue;
+mod search;
 mod submit;
 mod tasks;
 mod usage;
@@ -35,6 +37,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on("GET /", page, viewer, dashboard::get)
         .on("GET /workloads/{namespace}/{name}", ("get", "workloads"), Needs::InNamespace(Viewer), workload::get)
+        .on("GET /ui/logs/{namespace}/{name}", ("get", "workloads"), Needs::InNamespace(Viewer), log::get)
+        .on("GET /ui/tasks/{namespace}/{name}", ("get", "workloads"), Needs::InNamespace(Viewer), tasks::get)
         .on("GET /ui/workloads", page, viewer, list::get)
         .on("GET /ui/pools", page, viewer, pools::get)
         .on("GET /ui/clusters", page, viewer, clusters::list)

@@ -64,6 +64,7 @@ pub struct ClusterCard {
 /// A workload in a table.
 pub struct WorkloadRow {
     pub key: WorkloadKey,
+    pub pool: protocol::ids::PoolName,
     pub framework: String,
     pub request: String,
     pub phase: Phase,
@@ -184,7 +185,7 @@ fn first<K: Ord>(mut all: Vec<&Workload>, count: usize, key: impl Fn(&Workload) 
 /// Copies the data of a row.
 pub fn row(workload: &Workload, waiting: Option<&Waiting>) -> WorkloadRow {
     let last = workload.attempts.last();
-    let waiting = waiting.filter(|_| workload.phase == Phase::Queued);
+    let waiting = waiting.filter(|_| workload.phase == Phase::Queued && workload.blocked_by.is_none());
     WorkloadRow {
         key: workload.key.clone(),
         framework: match workload.spec.defined_kind() {
@@ -192,6 +193,7 @@ pub fn row(workload: &Workload, waiting: Option<&Waiting>) -> WorkloadRow {
             None => workload.spec.framework().map(|f| f.to_string()).unwrap_or_default(),
         },
         request: request(workload),
+        pool: workload.pool.clone(),
         phase: workload.phase,
         submitted_at: workload.submitted_at,
         queue_position: waiting.map(|w| w.place),

@@ -76,8 +76,8 @@ fn row(name: &PoolName, spec: &PoolSpec, depth: usize, summary: &PoolSummary) ->
     html! {
         tr {
             td.nowrap.branch[depth > 0] style={ "--depth:" (depth) } { a href={ "/ui/workloads?pool=" (name) } { (name) } }
-            td.num { (Gpus(quota.reservation)) }
-            td.num { (quota.limit.map_or("none".into(), |limit| Gpus(limit).to_string())) }
+            td.num.nowrap { (spec.describe_gpus(|quota| Some(quota.reservation).filter(|amount| *amount > 0)).unwrap_or("0".into())) }
+            td.num.nowrap { (spec.describe_gpus(|quota| quota.limit).unwrap_or("none".into())) }
             td.num { (quota.share) }
             td.num { (gpus(&summary.entitled)) }
             td.num { (gpus(&summary.held)) }

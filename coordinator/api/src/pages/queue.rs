@@ -105,7 +105,7 @@ impl QueuePage {
                 p.empty { @if self.start.is_none() { "The queue is empty." } @else { "No workloads are queued after this position." } }
             } @else {
                 table {
-                    thead { tr { th.num { "Position" } th { "Workload" } th { "Request" } th.num { "Waiting" } th { "Reason" } } }
+                    thead { tr { th.num { "Position" } th { "Pool" } th { "Workload" } th { "Request" } th.num { "Waiting" } th { "Reason" } } }
                     tbody { @for row in &self.rows { (self.render_row(row)) } }
                 }
             }
@@ -117,6 +117,7 @@ impl QueuePage {
         html! {
             tr {
                 td.num { (row.queue_position.map_or("·".to_owned(), |p| p.to_string())) }
+                td.nowrap { (row.pool) }
                 td.nowrap { (link(row)) }
                 td.nowrap { (row.request) }
                 td.num.nowrap { (since(self.now, row.submitted_at)) }

@@ -1,14 +1,19 @@
 //! The page of a workload: its explanation, GPUs, attempts, timeline, request, actions and log.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use axum::extract::Path;
 use axum::response::Response;
 use engine::reasons::{Candidate, Explanation};
+use engine::state::Attempt;
 use engine::state::Workload;
 use maud::{Markup, PreEscaped, html};
 use protocol::api::reasons::Decision;
+use protocol::api::reasons::state_text;
+use protocol::control::AttemptState;
 use protocol::ids::{UnixMs, WorkloadKey};
+use protocol::lifecycle::Phase;
 use protocol::workload::{GroupNeed, WorkloadSpec};
 
 use super::dashboard::phase;
@@ -17,6 +22,7 @@ use super::{actions, gpus};
 use crate::Api;
 use crate::errors::ApiError;
 use crate::format::{self, span};
+use crate::objects::WorkloadCopy;
 use crate::sign_in::Veil;
 use crate::workloads::{key, no_workload};
 use coordinator::handle::{Consistency, View};
@@ -28,11 +34,11 @@ pub async fn get(api: Api, Path(path): Path<(String, String)>) -> Result<Respons
     let reader = api.clone();
     // These depend on the user or have inputs, so events never replace them.
     let fixed = api.look_aside(Consistency::Stale, key.clone(), move |_, workload| {
-        (actions::of_workload(&reader, workload), log(workload))
+        (actions::of_workload(&reader, workload), super::log::section(workload))
     });
     let (actions, log) = fixed.await?.ok_or_else(|| no_workload(&key))?;
     let part = |id| html! { div id=(id) { (PreEscaped(parts.get(id).cloned().unwrap_or_default())) } };
-    let body = html! { (part("summary")) (actions) (part("gpus")) (log) (part("workload")) };
+    let body = html! { (part("summary")) (actions) (part("program")) (part("gpus")) (log) (part("workload")) };
     let events = format!("/events?workload={}/{}", key.namespace, key.name);
     Ok(frame::respond(frame::page(&api, (&format!("{key} · Tidewater"), "/ui/workloads"), &events, &body)))
 }
@@ -40,6 +46,7 @@ pub async fn get(api: Api, Path(path): Path<(String, String)>) -> Result<Respons
 /// Renders the parts that change, by the id of their element.
 pub async fn parts(api: &Api, key: WorkloadKey) -> Result<BTreeMap<&'static str, String>, ApiError> {
     let (tenant, samples) = (api.tenant(), api.settings().samples.clone());
+    let reader = api.clone();
     let found = api.look_aside(Consistency::Stale, key.clone(), move |view, workload| {
         let explanation = crate::explain::of(view, workload, tenant.as_deref());
         let has_gpus = workload.spec.gang().iter().any(|group| group.each.gpu_milli > 0);
@@ -48,7 +55,8 @@ pub async fn parts(api: &Api, key: WorkloadKey) -> Result<BTreeMap<&'static str,
         let parts = [
             ("summary", summary(workload, &explanation)),
             ("gpus", series.as_ref().map(gpus::section).unwrap_or_default()),
-            ("workload", details(view, workload, &explanation)),
+            ("workload", details(&reader, view, workload, &explanation)),
+            ("program", program(view, workload)),
         ];
         BTreeMap::from(parts.map(|(id, part)| {
             let mut text = part.into_string();
@@ -62,43 +70,50 @@ pub async fn parts(api: &Api, key: WorkloadKey) -> Result<BTreeMap<&'static str,
 /// Returns the parts for a workload that has been deleted since its page was opened.
 pub fn missing() -> BTreeMap<&'static str, String> {
     let summary = html! { p.problem.deleted role="alert" { "This workload no longer exists." } };
-    [("summary", summary.into_string()), ("gpus", String::new()), ("workload", String::new())].into()
+    [
+        ("summary", summary.into_string()),
+        ("program", String::new()),
+        ("gpus", String::new()),
+        ("workload", String::new()),
+    ]
+    .into()
 }
 
 fn summary(workload: &Workload, explanation: &Explanation) -> Markup {
     let last = workload.attempts.last().map(|attempt| attempt.number);
     let decision = explanation.decision.as_ref().filter(|_| explanation.waiting.is_none());
+    let outline = explanation.outline();
     let choice = decision.and_then(|decision| decision.candidates.first().zip(decision.verdict(0)));
     html! {
         @let has_failed_tasks = workload.tasks.as_ref().is_some_and(|tasks| !tasks.failed.is_empty());
-        div.title data-uid=(workload.uid) data-failed-tasks[has_failed_tasks] data-ended[workload.phase.is_terminal()] data-held[workload.spec.hold] data-attempt=[last] {
+        div.title data-uid=(workload.uid) data-failed-tasks[has_failed_tasks] data-failed[matches!(workload.phase, Phase::Failed | Phase::Cancelled)] data-ended[workload.phase.is_terminal()] data-held[workload.spec.hold] data-attempt=[last] {
             h1 { small { (workload.key.namespace) "/" } (workload.key.name) }
             (phase(workload.phase))
         }
         p.lead {
-            (explanation.summary)
+            (outline.headline)
             @if let Some((chosen, verdict)) = choice { br; (chosen.cluster) " was chosen: " (verdict) }
         }
-    }
-}
-
-/// Renders the place of the log, which `console.js` fills.
-fn log(workload: &Workload) -> Markup {
-    html! {
-        @if workload.spec.array.is_none() && workload.runs.is_none() {
-            section {
-                h2 { "Log" span.count { "the last lines of the last attempt" } }
-                pre #log tabindex="0" role="log" aria-label="Log" aria-live="off" data-path={ "/logs/" (workload.key) } {}
-                p #log-problem .problem role="status" {}
-                noscript { a href={ "/logs/" (workload.key) } { "Open the log" } }
-            }
+        @for (heading, items) in [("What you can do", &explanation.cures), ("Details", &outline.details)] {
+            @if !items.is_empty() { div.advice { h2 { (heading) } ul { @for item in items { li { (with_code(item)) } } } } }
         }
     }
 }
 
-fn details(view: &View<'_>, workload: &Workload, explanation: &Explanation) -> Markup {
+/// Renders the command, image, variables and other facts about what runs.
+fn program(view: &View<'_>, workload: &Workload) -> Markup {
+    let facts = WorkloadCopy::of(view, &Arc::new(workload.clone()), &BTreeMap::new()).object().provenance();
     html! {
-        (super::tasks::section(view.state, workload))
+        section {
+            h2 { "Program" }
+            dl.program { @for (name, values) in facts { dt { (name) } dd { @for value in values { code { (value) } } } } }
+        }
+    }
+}
+
+fn details(api: &Api, view: &View<'_>, workload: &Workload, explanation: &Explanation) -> Markup {
+    html! {
+        (super::tasks::section(api, view, workload))
         @if !workload.delegates() || explanation.waiting.is_some() { section { h2 { "Why" } (why(explanation)) } }
         @if workload.spec.array.is_none() && workload.runs.is_none() { section { h2 { "Attempts" } (attempts(workload, view.now)) } }
         div.columns {
@@ -106,6 +121,11 @@ fn details(view: &View<'_>, workload: &Workload, explanation: &Explanation) -> M
             section { h2 { "Request" } (request(workload)) }
         }
     }
+}
+
+/// Renders the parts of a text between backticks as code.
+fn with_code(text: &str) -> Markup {
+    html! { @for (position, part) in text.split('`').enumerate() { @if position % 2 == 1 { code { (part) } } @else { (part) } } }
 }
 
 fn why(explanation: &Explanation) -> Markup {
@@ -117,14 +137,6 @@ fn why(explanation: &Explanation) -> Markup {
         @if let Some(decision) = &explanation.decision {
             (candidates(&decision.candidates, Some(decision)))
             @if let Some(omitted) = decision.omitted { p { (omitted) } }
-            p.note {
-                "Decision based on capacity frame " (decision.sequence) ", " (span(decision.age_ms)) " old at that time, by engine "
-                (decision.engine.as_str()) ". In a score, lower is better, and the first difference decides."
-            }
-        }
-        @if !explanation.cures.is_empty() {
-            h3 { "What would let it start" }
-            ul { @for cure in &explanation.cures { li { (cure) } } }
         }
         @if explanation.waiting.is_none() && explanation.decision.is_none() {
             p.empty { "It was never placed." }
@@ -189,13 +201,21 @@ fn attempts(workload: &Workload, now: UnixMs) -> Markup {
                             td { @for group in format::placements(attempt) { div { (group) } } }
                             td.nowrap { (time(attempt.bound_at)) }
                             td.num.nowrap { (span(attempt.ended_at.unwrap_or(now).0.saturating_sub(attempt.bound_at.0))) }
-                            td.why { (format::attempt(attempt)) }
+                            td.why { (attempt_status(attempt)) }
                             td { a href=(logs(&attempt.number)) { "log" } }
                         }
                     }
                 }
             }
         }
+    }
+}
+
+/// Describes an attempt in one line. The log above it has the traceback of a failure.
+fn attempt_status(attempt: &Attempt) -> String {
+    match &attempt.reported {
+        Some(failed @ AttemptState::Failed { .. }) => state_text(failed),
+        _ => format::attempt(attempt),
     }
 }
 

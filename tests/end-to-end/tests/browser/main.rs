@@ -9,6 +9,7 @@
 
 #[path = "../../../../coordinator/api/tests/api_core/mod.rs"]
 mod api_core;
+mod daily;
 mod devices;
 mod past;
 mod story;
@@ -43,6 +44,8 @@ fn main() {
     let trials = vec![
         trial("dashboard_shows_gpus_queue_and_runs_live", || with_story(dashboard)),
         trial("workload_page_shows_reasons_straggler_and_log", || with_story(workload)),
+        trial("selected_workloads_are_cancelled_together", || with_story(daily::cancel_selection)),
+        trial("logs_are_searched_and_tasks_listed", || with_story(daily::log_and_tasks)),
         trial("views_fit_a_phone_and_follow_dark_mode", || with_story(views)),
         trial("large_fleet_page_stays_small", big_fleet),
     ];
@@ -100,10 +103,11 @@ fn workload(story: &Story, tab: &mut Tab) -> anyhow::Result<()> {
 }
 
 /// Each view with its name and a text that it shows.
-const VIEWS: [(&str, &str, &str); 10] = [
+const VIEWS: [(&str, &str, &str); 11] = [
     ("overview", "/", "llama-70b"),
     ("workloads", "/ui/workloads", "8 workloads"),
     ("workload", "/workloads/vision/llama-ft", "step 400"),
+    ("log", "/ui/logs/vision/llama-ft", "step 400"),
     ("pools", "/ui/pools", "GPU-hours a year"),
     ("clusters", "/ui/clusters", "us-east-1"),
     ("nodes", "/ui/clusters/eu-west-2", "a100-6"),

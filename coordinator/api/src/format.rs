@@ -3,6 +3,7 @@
 use engine::lifecycle::Phase;
 use engine::reasons::{Grouped, WaitCause, Waiting};
 use engine::state::{Attempt, Cordon, NodeCordons, Stopping, Workload};
+use protocol::api::reasons::failure_text;
 use protocol::control::{AttemptState, GroupPlacement, StopCause};
 use protocol::ids::{ClusterName, NodeName, UnixMs};
 use protocol::resources::Gpus;
@@ -184,6 +185,12 @@ fn awaits_objects(workload: &Workload, reason: Option<&Waiting>) -> bool {
 
 /// Explains the phase of a workload in one sentence. `reason` is the planner's, if it is known.
 pub fn message(workload: &Workload, reason: Option<&Waiting>) -> String {
+    if let Some(blocker) = workload.blocked_by.as_ref().filter(|_| workload.phase == Phase::Queued) {
+        return format!("it can't start, because {blocker}");
+    }
+    if let Some(reason) = workload.cancel_reason().filter(|_| workload.phase == Phase::Cancelled) {
+        return reason.to_string();
+    }
     let of_tasks = crate::workloads::tasks::status::message(workload, reason);
     if let Some(progress) = of_tasks.or_else(|| engine::plan::describe_schedule(workload)) {
         return progress;
@@ -199,10 +206,14 @@ pub fn message(workload: &Workload, reason: Option<&Waiting>) -> String {
         }
         (Phase::Cancelled, None) => "cancelled before it was placed".into(),
         (_, Some(a)) => {
-            let last = format!("attempt {} on {}: {}", a.number, a.cluster, attempt(a));
+            let failure = a.reported.as_ref().and_then(|state| failure_text(state, a.number, &a.cluster));
+            let last = failure.unwrap_or_else(|| format!("attempt {} on {}: {}", a.number, a.cluster, attempt(a)));
             let more = workload.given_up().or(workload.failed_idle()).cloned().or_else(|| workload.timed_out());
-            let more = more.map(|why| why.to_string()).or_else(|| engine::plan::describe_serving(workload));
-            more.map_or_else(|| last.clone(), |why| format!("{last}; {why}"))
+            match (more, engine::plan::describe_serving(workload)) {
+                (Some(cause), _) => format!("{cause}; {last}"),
+                (None, Some(serving)) => format!("{last}; {serving}"),
+                (None, None) => last,
+            }
         }
         (other, None) => other.to_string().to_lowercase(),
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use engine::reasons::Waiting;
 use engine::state::{Attempt, Cluster, Cordon, Drain, DrainEffect, TimelineEntry, Workload};
+use protocol::api::FailedDependency;
 use protocol::api::{
     API_VERSION, AttemptStatus, ClusterObject, ClusterStatus, CordonStatus, DeviceStatus, DrainStatus, Metadata,
     MomentStatus, NodeStatus, ServingStatus, SizeStatus, TaskOf, WorkloadObject, WorkloadStatus,
@@ -24,6 +25,7 @@ use super::sign_in::{Session, Veil};
 use super::supply::{self, ClusterPhase};
 use super::workloads::tasks::status as task_status;
 use super::{Api, format};
+use crate::workloads::older_clients::readable_by;
 use coordinator::handle::{View, by_name};
 use coordinator::identity::ca::WARN_BEFORE_MS;
 
@@ -45,23 +47,32 @@ pub struct WorkloadCopy {
     blockers: Vec<String>,
     veil: Option<Arc<Veil>>,
     hides_labels: bool,
-    hides_new_fields: bool,
+    /// The program that gets it.
+    reader: Client,
+    task_of: Option<TaskOf>,
+    blocked_by: Option<FailedDependency>,
 }
 
 impl WorkloadCopy {
     /// Copies a workload.
     pub fn of(view: &View<'_>, workload: &Arc<Workload>, waiting: &BTreeMap<Uid, Waiting>) -> Self {
         let waiting = task_status::in_queue(view.state, workload).and_then(|queued| waiting.get(&queued.uid));
+        let blocked_by = view.state.blocker(workload);
         let cluster = workload.attempts.last().and_then(|a| view.state.clusters.get(&a.cluster));
         Self {
             workload: workload.clone(),
             region: cluster.map(|c| c.info.region.clone()),
-            queue_position: waiting.map(|w| w.place),
+            queue_position: waiting.filter(|_| blocked_by.is_none()).map(|w| w.place),
             reason: waiting.map(|waiting| format::message(workload, Some(waiting))),
             blockers: waiting.map(Veil::named_by).unwrap_or_default(),
             veil: None,
             hides_labels: false,
-            hides_new_fields: false,
+            reader: Client::Other,
+            task_of: task_status::task_of(
+                workload,
+                workload.task.as_ref().and_then(|_| view.state.parent_of(&workload.key)),
+            ),
+            blocked_by,
         }
     }
 
@@ -69,14 +80,21 @@ impl WorkloadCopy {
     pub fn archived(workload: Arc<Workload>, region: Option<Region>) -> Self {
         Self {
             reason: None,
+            task_of: task_status::task_of(&workload, None),
             workload,
             region,
             queue_position: None,
             blockers: vec![],
             veil: None,
             hides_labels: false,
-            hides_new_fields: false,
+            reader: Client::Other,
+            blocked_by: None,
         }
+    }
+
+    /// Adds the facts about an archived task that only its parent has.
+    pub(crate) fn with_parent(self, parent: Option<&Workload>) -> Self {
+        Self { task_of: task_status::task_of(&self.workload, parent), ..self }
     }
 
     /// Returns a copy without the names of workloads that the request's user may not see, and without labels if
@@ -86,26 +104,19 @@ impl WorkloadCopy {
             .tenant()
             .map(|tenant| tenant.with_state(|state| Veil::of(&tenant, state, &self.workload, self.blockers.clone())));
         let hides_labels = api.client() == Client::EarlierCli && self.workload.metadata.is_some();
-        Self {
-            veil: veil.filter(|veil| !veil.is_empty()).map(Arc::new),
-            hides_labels,
-            hides_new_fields: api.client().is_old_cli(),
-            ..self
-        }
+        Self { veil: veil.filter(|veil| !veil.is_empty()).map(Arc::new), hides_labels, reader: api.client(), ..self }
     }
 
     /// Returns true if it hides a name, labels or fields.
     pub fn hides_something(&self) -> bool {
-        self.veil.is_some() || self.hides_labels || self.hides_new_fields
+        self.veil.is_some() || self.hides_labels || self.reader.is_before_level_8()
     }
 
     /// Returns the workload as an object of the API.
     pub fn object(&self) -> WorkloadObject {
         let Workload { key, uid, spec, .. } = &*self.workload;
         let mut object = without_status(key, *uid, spec);
-        if self.hides_new_fields {
-            object.spec = without_new_fields(object.spec);
-        }
+        object.spec = readable_by(self.reader, object.spec);
         WorkloadObject { metadata: self.metadata(), status: Some(self.status()), ..object }
     }
 
@@ -149,7 +160,8 @@ impl WorkloadCopy {
             attempts: workload.attempts.iter().map(|a| attempt(workload, a)).collect(),
             timeline: workload.timeline.iter().map(timeline_entry).collect(),
             tasks: task_status::tasks(workload),
-            task_of: workload.task.as_ref().map(|task| TaskOf { workload: task.parent.clone(), index: task.index }),
+            task_of: self.task_of.clone(),
+            blocked_by: self.blocked_by.clone(),
             completions: task_status::completions(workload).filter(|_| workload.runs.is_none()),
             schedule: super::workloads::schedules::status(workload),
             kind: workload.spec.defined_kind().map(|kind| kind.kind.clone()),
@@ -178,27 +190,6 @@ pub fn without_status(key: &WorkloadKey, uid: Uid, spec: &WorkloadSpec) -> Workl
         metadata: metadata(key, uid),
         spec: spec.clone(),
         status: None,
-    }
-}
-
-/// Drops the fields of feature level 7. For a CLI before 0.3.0, one workload with them would make a whole list unreadable.
-fn without_new_fields(mut spec: WorkloadSpec) -> WorkloadSpec {
-    if let Some(batch) = &mut spec.batch {
-        batch.launcher = None;
-    }
-    if let Some(ray) = &mut spec.ray {
-        ray.job = None;
-    }
-    spec.objects.retain(|object| !object.shapes_gang() && object.exposed_as().is_none());
-    WorkloadSpec {
-        volumes: vec![],
-        pod_template: None,
-        array: None,
-        time_limit: None,
-        hold: false,
-        schedule: None,
-        code: None,
-        ..spec
     }
 }
 

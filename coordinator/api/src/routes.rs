@@ -166,6 +166,7 @@ fn of_workloads(routes: Routes) -> Routes {
         .on_all(aliased("GET", "/explain"), ("explain", "workloads"), InNamespace(Viewer), explain::get)
         .on_all(aliased("GET", "/forecast"), ("forecast", "workloads"), InNamespace(Viewer), forecast::get_forecast)
         .on(&one("GET", "/copy"), ("get", "workloads"), InNamespace(Viewer), workloads::copy)
+.on(&one("POST", "/copy"), ("rerun", "workloads"), InNamespace(Submitter), workloads::rerun::submit_copy)
         .on(&one("GET", "/tasks"), ("list", "tasks"), InNamespace(Viewer), workloads::tasks::list::get)
         .on(&one("POST", "/tasks/cancel"), ("cancel", "tasks"), InNamespace(Submitter), workloads::tasks::cancel)
         .on(&one("POST", "/rerun"), ("rerun", "workloads"), InNamespace(Submitter), workloads::tasks::rerun)

@@ -106,3 +106,28 @@ async fn archived_workload_supports_name_conflicts_dependencies_and_deletion() {
         (Some("d"), true)
     );
 }
+
+#[tokio::test]
+async fn replaced_archived_workload_is_found_by_name_and_label() {
+    let core = start_with_objects().await;
+    core.handle.propose(Command::RaiseLevel { to: engine::Level::LATEST }).await.unwrap();
+    let api = serve(&core, Settings::default()).await;
+    let spec = json!({"setup": "true", "batch": {"command": ["true"], "groups": [{"cpu": 1, "memory": "1Gi"}]}});
+    let metadata = json!({"name": "prep", "uid": Uid(9), "labels": {"team": "a"}});
+    let prep = json!({"apiVersion": "tidewater.dev/v1", "kind": "Workload", "metadata": metadata, "spec": spec});
+    assert_eq!(api.post_yaml(&prep.to_string()).await.code, 201);
+    core.handle.propose(Command::Cancel { key: key("default/prep") }).await.unwrap();
+    core.handle.propose(Command::Archive { workloads: vec![(key("default/prep"), Uid(9))] }).await.unwrap();
+
+    let request = json!({"replace": true, "uid": Uid(10), "changes": {"env": {"A": "b"}}});
+    for code in [201, 200] {
+        let answer = api.ask("POST", &format!("{WORKLOADS}/prep/copy"), &[("content-type", "application/json")], &request.to_string()).await;
+        assert_eq!((answer.code, &answer.json()["spec"]["env"]["A"]), (code, &json!("b")), "{}", answer.body);
+    }
+    let earlier = api.get(&format!("{WORKLOADS}/prep-run1")).await.json();
+    assert_eq!([&earlier["metadata"]["name"], &earlier["status"]["phase"]], ["prep-run1", "Cancelled"]);
+    for (filter, text) in [("label=team%3Da", "2 workloads"), ("label=team%3Db", "0 workloads"), ("user=eve", "0 workloads")] {
+        let page = api.get(&format!("/ui/workloads?{filter}")).await.body;
+        assert!(page.contains(text), "{filter}: {page}");
+    }
+}

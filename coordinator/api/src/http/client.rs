@@ -28,11 +28,18 @@ pub enum Client {
     EarlierCli,
     /// The CLI of 0.2, which reads labels, but rejects specifications with later fields.
     PreviousCli,
+    /// The CLI or the Rust client of 0.3, which rejects the fields of feature level 8.
+    Level7Cli,
     /// Any other program.
     Other,
 }
 
 impl Client {
+    /// Returns true if it rejects the fields of feature level 8.
+    pub(crate) fn is_before_level_8(self) -> bool {
+        self.is_old_cli() || self == Self::Level7Cli
+    }
+
     /// Returns true if it rejects the fields of feature level 7.
     pub(crate) fn is_old_cli(self) -> bool {
         matches!(self, Self::EarlierCli | Self::PreviousCli)
@@ -46,6 +53,7 @@ impl Client {
             "tidewater" => Self::Other,
             _ if agent.starts_with("tidewater/") && !agent.contains(' ') => Self::EarlierCli,
             _ if agent.starts_with("tidewater/0.2.") => Self::PreviousCli,
+            _ if agent.starts_with("tidewater/0.3.") => Self::Level7Cli,
             _ if USER_AGENTS.iter().any(|part| agent.contains(part))
                 || text(header::ACCEPT).contains("g=meta.k8s.io")
                 || request.headers.contains_key("x-remote-user")

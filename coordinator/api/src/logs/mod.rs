@@ -27,7 +27,7 @@ pub(crate) use self::attempt_log::AttemptLog;
 use self::attempt_log::shutting_down;
 pub(crate) use self::copies::Unreadable;
 use self::cursor::Cursor;
-pub(crate) use self::select::{LogRequest, Selected, numbered_workers, workers};
+pub(crate) use self::select::{LogRequest, Selected, check_has_logs, numbered_workers, workers};
 pub(crate) use self::window::Window;
 use self::workload_log::WorkloadLog;
 use super::Api;
@@ -64,6 +64,9 @@ pub async fn get(
         return Err(ApiError::Malformed(
             "parameter fromAttempt needs follow=true and cursor, and excludes attempt".into(),
         ));
+    }
+    if requested.events {
+        select::check_has_pods(&api, &key, requested.clone()).await?;
     }
     let Some(cursor) = params.given("cursor") else { return Ok(response(read(api, key, requested).await?)) };
     let cursor = Some(cursor).filter(|cursor| !cursor.is_empty()).map(Cursor::decode).transpose()?;

@@ -5,6 +5,7 @@ use engine::state::{Attempt, Workload};
 use protocol::control::GroupPlacement;
 use protocol::ids::{AttemptNumber, Namespace, WorkloadKey};
 use protocol::log_excerpt::{has_worker_logs, is_merged};
+use protocol::workload::Features;
 use protocol::workload::{Framework, is_fixed};
 
 use super::Window;
@@ -108,8 +109,21 @@ pub(super) fn select(workload: &Workload, requested: &LogRequest) -> Result<Opti
     Err(ApiError::NotFound(why))
 }
 
+/// Refuses an attempt that runs as plain processes, which have no events.
+pub(super) async fn check_has_pods(api: &Api, key: &WorkloadKey, requested: LogRequest) -> Result<(), ApiError> {
+    let without_pods = api.look(Consistency::Stale, key.clone(), move |view, workload| {
+        let cluster = select(workload, &requested).ok()??.query.cluster;
+        let features = view.state.clusters.get(&cluster)?.info.features;
+        (features.before_level_8() == Features::OF_PROCESSES.before_level_8()).then_some(cluster)
+    });
+    let Some(cluster) = without_pods.await?.flatten() else { return Ok(()) };
+    Err(ApiError::NotFound(format!(
+        "only pods have events, and cluster {cluster} runs plain processes: `tidewater describe` shows what happened"
+    )))
+}
+
 /// Refuses arrays and schedules.
-pub(super) fn check_has_logs(workload: &Workload) -> Result<(), ApiError> {
+pub(crate) fn check_has_logs(workload: &Workload) -> Result<(), ApiError> {
     let of_array = || {
         format!(
             "workload {} is an array, and each task has its own log: `tidewater logs --index N` reads one, and \

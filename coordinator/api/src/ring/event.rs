@@ -80,7 +80,7 @@ impl WorkloadEvent {
     /// Returns the workload as the request may see it. It is borrowed if nothing is hidden.
     pub fn copy_for(&self, api: &Api) -> Option<Cow<'_, WorkloadCopy>> {
         let copy = self.copy_and_pool().0?;
-        let may_hide = api.client().is_old_cli() || api.tenant().is_some();
+        let may_hide = api.client().is_before_level_8() || api.tenant().is_some();
         let shown = may_hide.then(|| copy.clone().shown_to(api)).filter(WorkloadCopy::hides_something);
         Some(shown.map_or(Cow::Borrowed(copy), Cow::Owned))
     }
@@ -100,6 +100,7 @@ impl WorkloadEvent {
         let deleted_at = matches!(self.kind, EventKind::Deleted(..)).then_some(self.position);
         let mut object = match copy {
             Some(copy) if is_kubernetes => return watch::line(event, &kubernetes::workload_object(copy, deleted_at)),
+            Some(copy) if event == "MODIFIED" => return watch::line(event, &without_parameters(copy.object())),
             Some(copy) if deleted_at.is_none() => return watch::line(event, &copy.object()),
             // Its expiry may be all that a client learns of the outcome.
             Some(copy) if copy.workload.spec.ttl_after_finished.is_some() => copy.object(),
@@ -109,4 +110,12 @@ impl WorkloadEvent {
         object.metadata.resource_version = Some(self.position.to_string());
         watch::line(event, &object)
     }
+}
+
+/// An array changes with each of its tasks, so repeating its parameters would make the cost of a watch quadratic.
+fn without_parameters(mut object: protocol::api::WorkloadObject) -> protocol::api::WorkloadObject {
+    if let Some(array) = &mut object.spec.array {
+        array.parameters = Arc::default();
+    }
+    object
 }

@@ -10,7 +10,6 @@ use engine::reasons::Waiting;
 use engine::state::{Workload, WorkloadRecord};
 use protocol::api::ClientMetadata;
 use protocol::ids::{LogIndex, Region, Uid, WorkloadKey};
-use protocol::workload::WorkloadSpec;
 
 use crate::Api;
 use crate::errors::ApiError;
@@ -35,8 +34,10 @@ pub enum FoundWorkload {
         region: Option<Region>,
         /// Its version and metadata, if these have changed since it was archived.
         relabelled: Option<(LogIndex, Arc<ClientMetadata>)>,
-        /// The specification of a task, which its record lacks.
-        task_spec: Option<Arc<WorkloadSpec>>,
+        /// Its name. A rerun may have taken the one in its record.
+        key: WorkloadKey,
+        /// The parent of a task, which has its specification.
+        parent: Option<Arc<Workload>>,
     },
 }
 
@@ -51,7 +52,8 @@ impl FoundWorkload {
                     number: archived.number,
                     region: cluster.map(|cluster| cluster.info.region.clone()),
                     relabelled: archived.metadata.clone().map(|metadata| (archived.version, metadata)),
-                    task_spec: view.state.task_spec(key),
+                    key: key.clone(),
+                    parent: view.state.parent_of(key).and_then(|parent| view.state.workloads.get(&parent.key)).cloned(),
                 }
             }
         }
@@ -90,15 +92,16 @@ pub(crate) fn load_blocking(handle: &Handle, found: Vec<FoundWorkload>) -> Resul
     let mut archived = archived.into_iter();
     let copies = found.into_iter().map(|found| match found {
         FoundWorkload::Copied(copy) => Some(*copy),
-        FoundWorkload::Archived { region, relabelled, task_spec, .. } => {
+        FoundWorkload::Archived { region, relabelled, key, parent, .. } => {
             let mut workload = archived.next()??;
             if let Some((version, metadata)) = relabelled {
                 (workload.version, workload.metadata) = (version, Some(metadata));
             }
-            if let Some(spec) = task_spec {
-                workload.inherit(spec);
+            workload.key = key;
+            if let Some(parent) = &parent {
+                workload.inherit_from(parent);
             }
-            Some(WorkloadCopy::archived(Arc::new(workload), region))
+            Some(WorkloadCopy::archived(Arc::new(workload), region).with_parent(parent.as_deref()))
         }
     });
     Ok(copies.collect())
@@ -151,16 +154,16 @@ impl Api {
         look: impl FnOnce(&View<'_>, &Workload) -> T + Send + 'static,
     ) -> Result<Option<T>, ApiError> {
         let copy = self.read(consistency, |view| view.copy()).await?;
-        let number = match find(&copy.state, &key, self.tenant().as_deref()) {
+        let found = match find(&copy.state, &key, self.tenant().as_deref()) {
             None => return Ok(None),
-            Some(WorkloadRecord::Archived(_, archived)) => archived.number,
+            Some(archived @ WorkloadRecord::Archived(..)) => {
+                FoundWorkload::of(&copy.view(), archived, &BTreeMap::new())
+            }
             Some(WorkloadRecord::InMemory(_)) => {
                 let look = move || copy.state.workload(&key).map(|workload| look(&copy.view(), workload));
                 return self.compute(look).await;
             }
         };
-        let found =
-            FoundWorkload::Archived { number, region: None, relabelled: None, task_spec: copy.state.task_spec(&key) };
         let Some(archived) = self.load_workloads(vec![found]).await?.pop() else { return Ok(None) };
         self.compute(move || Some(look(&copy.view(), &archived.workload))).await
     }

@@ -127,7 +127,7 @@ fn complete(
         match outcome {
             Ok(outcome) => {
                 result.code = if matches!(outcome, Outcome::Submitted { existed: true, .. }) { 200 } else { 201 };
-                result.warnings.extend(workloads::pool_warnings(&seen.state, &item.key));
+                result.warnings.extend(workloads::state_warnings(&seen.state, &item.key));
                 result.warnings.extend(warnings(seen, &item.spec, until));
                 (result.uid, result.object) = (Some(item.uid), object.map(Box::new));
             }

@@ -92,7 +92,7 @@ pub(super) fn problem(spec: &WorkloadSpec) -> Option<SpecError> {
 pub(super) fn submitted_by(command: &Command) -> Vec<(&WorkloadKey, Digest)> {
     let digest = |spec: &WorkloadSpec| spec.code.as_ref()?.parse().ok();
     match command {
-        Command::WithMetadata { command, .. } => submitted_by(command),
+        Command::WithMetadata { command, .. } | Command::InPlaceOf { command, .. } => submitted_by(command),
         Command::Submit { key, spec, .. } => Vec::from_iter(Some(key).zip(digest(spec))),
         Command::SubmitList { items, .. } => {
             items.iter().filter_map(|one| Some((&one.key, digest(&one.spec)?))).collect()

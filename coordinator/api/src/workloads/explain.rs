@@ -3,9 +3,9 @@
 use axum::Json;
 use axum::extract::{Path, Query};
 use coordinator::handle::View;
+use engine::plan;
 use engine::reasons::Explanation;
 use engine::state::Workload;
-use engine::{Phase, plan};
 use protocol::control::DiskState;
 use serde::Serialize;
 
@@ -60,7 +60,12 @@ fn notes_of_agents(view: &View<'_>, workload: &Workload, explanation: &Explanati
 
 /// Returns an explanation as lines of text.
 pub fn text(explanation: &Explanation) -> String {
-    let mut lines = vec![explanation.summary.clone()];
+    let outline = explanation.outline();
+    let mut lines = vec![outline.headline];
+    for (heading, items) in [("What you can do:", &explanation.cures), ("Details:", &outline.details)] {
+        lines.extend((!items.is_empty()).then(|| heading.to_owned()));
+        lines.extend(items.iter().map(|item| format!("  {item}")));
+    }
     if let Some(waiting) = &explanation.waiting {
         lines.push(format!(
             "Position {} of {} in the queue.",
@@ -70,22 +75,10 @@ pub fn text(explanation: &Explanation) -> String {
         lines.extend(waiting.candidates.iter().map(|c| format!("  {c}")));
     }
     if let Some(decision) = &explanation.decision {
-        lines.push(format!(
-            "Decision based on capacity frame {}, {} ms old, by engine {}:",
-            decision.sequence, decision.age_ms, decision.engine
-        ));
+        lines.push("Choice of the cluster:".into());
         let chosen = decision.candidates.iter().enumerate();
         lines.extend(chosen.map(|(i, c)| format!("{} {}", if i == 0 { " *" } else { "  " }, c)));
         lines.extend(decision.omitted.map(|omitted| omitted.to_string()));
-    }
-    if !explanation.cures.is_empty() {
-        let what = if explanation.phase == Phase::Queued || explanation.waiting.is_some() {
-            "What would let it start:"
-        } else {
-            "What would resolve it:"
-        };
-        lines.push(what.into());
-        lines.extend(explanation.cures.iter().map(|c| format!("  {c}")));
     }
     lines.push(String::new());
     lines.join("\n")

@@ -12,7 +12,9 @@ pub(crate) mod forecast;
 pub mod forget;
 pub(crate) mod hold;
 pub mod listing;
+pub(crate) mod older_clients;
 pub(crate) mod reasons;
+pub(crate) mod rerun;
 pub(crate) mod scan;
 pub(crate) mod schedules;
 pub(crate) mod submission;
@@ -27,6 +29,7 @@ use axum::Json;
 use axum::extract::{Path, Query};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
+use engine::commands::MAX_REASON;
 use engine::commands::{Command, Outcome, Refusal};
 use engine::level::Level;
 use engine::plan;
@@ -111,11 +114,14 @@ pub async fn create(
         Submitted::Single(entry) => entry,
     };
     let metadata = entry.workload.metadata.of_client();
-    let Created { shown, is_new, warnings } = create_one(&api, entry, namespace, metadata, dry_run).await?;
+    Ok(created_response(create_one(&api, entry, namespace, metadata, dry_run).await?, dry_run))
+}
+
+fn created_response(Created { shown, is_new, warnings }: Created, dry_run: DryRun) -> Response {
     let mut shown = shown.map_or_else(|object| *object, |copy| copy.object());
     dry_run.strip_version(&mut shown.metadata);
     let code = if is_new { StatusCode::CREATED } else { StatusCode::OK };
-    Ok((code, warning_headers(&warnings), JsonResponse(&shown)).into_response())
+    (code, warning_headers(&warnings), JsonResponse(&shown)).into_response()
 }
 
 /// The result of a submission.
@@ -128,22 +134,33 @@ pub(crate) struct Created {
 }
 
 /// Admits and submits a workload. It is boxed, because each future on the way would copy it.
-pub(crate) async fn create_one(
+pub(crate) fn create_one(
     api: &Api,
-    mut entry: Box<Entry>,
+    entry: Box<Entry>,
     namespace: Namespace,
     metadata: Option<ClientMetadata>,
     dry_run: DryRun,
+) -> impl Future<Output = Result<Created, ApiError>> {
+    create_wrapped(api, entry, namespace, dry_run, |submission| submission.with_metadata(metadata))
+}
+
+/// Does the same, and proposes the command that `wrap` makes of the submission.
+async fn create_wrapped(
+    api: &Api,
+    mut entry: Box<Entry>,
+    namespace: Namespace,
+    dry_run: DryRun,
+    wrap: impl FnOnce(Command) -> Command,
 ) -> Result<Created, ApiError> {
     let (key, uid);
     (entry, key, uid) = admit(api, entry, namespace).await?;
     let (mut all_warnings, object) = (std::mem::take(&mut entry.warnings), &mut entry.workload);
     api.note_objects([(&key, None)]);
     let spec = Arc::new(std::mem::take(&mut object.spec));
-    let command = Command::Submit { key: key.clone(), uid, spec }.with_metadata(metadata);
+    let command = wrap(Command::Submit { key: key.clone(), uid, spec });
     let (about, reasons) = (Arc::new(key.clone()), dry_run.cache(api.reasons()));
     let look = move |outcome: &Outcome, view: &View<'_>| {
-        (outcome.clone(), submitted(view, &reasons, &about, uid), pool_warnings(view.state, &about))
+        (outcome.clone(), submitted(view, &reasons, &about, uid), state_warnings(view.state, &about))
     };
     let (outcome, copy, of_pool) = match submit(api, dry_run, &command, look).await {
         Ok(result) => result,
@@ -178,10 +195,11 @@ pub(crate) async fn create_one(
     Ok(Created { shown, is_new: !existed, warnings: all_warnings })
 }
 
-/// Returns the warnings about what its pools impose on a new workload.
-fn pool_warnings(state: &engine::State, key: &WorkloadKey) -> Vec<String> {
+/// Returns the warnings about the pools and the dependencies of a new workload.
+fn state_warnings(state: &engine::State, key: &WorkloadKey) -> Vec<String> {
     let mut warnings = crate::past::budgets::warnings(state, key);
     warnings.extend(state.grace_period_warning(key));
+    warnings.extend(state.dependency_warnings(key));
     warnings
 }
 
@@ -250,7 +268,7 @@ pub(crate) fn warning_headers(warnings: &[String]) -> HeaderMap {
     headers
 }
 
-/// `POST …/namespaces/{ns}/workloads/{name}/cancel?now=true&user=NAME`
+/// `POST …/namespaces/{ns}/workloads/{name}/cancel?now=true&user=NAME&reason=TEXT`
 pub async fn cancel(
     api: Api,
     Path(path): Path<(String, String)>,
@@ -264,8 +282,17 @@ pub async fn cancel(
         true => Command::CancelBy { key: key.clone(), user, is_immediate },
         false => Command::Cancel { key: key.clone() },
     };
-    let left = end(&api, dry_run, &command, &key).await?;
+    let left = end(&api, dry_run, &with_reason(command, &params)?, &key).await?;
     left.map(Json).ok_or_else(|| no_workload(&key))
+}
+
+/// Adds the parameter `reason` to a command that cancels.
+fn with_reason(command: Command, params: &Params) -> Result<Command, ApiError> {
+    let Some(reason) = params.text("reason") else { return Ok(command) };
+    if reason.chars().count() > MAX_REASON || reason.contains(char::is_control) {
+        return Err(ApiError::Malformed(format!("the reason must be one line of at most {MAX_REASON} characters")));
+    }
+    Ok(Command::WithReason { reason: reason.to_owned(), command: Box::new(command) })
 }
 
 /// Returns the parameter `user`, which names who cancels if nobody signs in.

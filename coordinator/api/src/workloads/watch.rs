@@ -130,7 +130,9 @@ impl EventWriter for WholeWorkloads {
         for copy in &batch.copies {
             lines += &match api.client() {
                 Client::Kubernetes => line("ADDED", &workload_object(copy, None)),
-                Client::EarlierCli | Client::PreviousCli | Client::Other => line("ADDED", &copy.object()),
+                Client::EarlierCli | Client::PreviousCli | Client::Level7Cli | Client::Other => {
+                    line("ADDED", &copy.object())
+                }
             };
         }
         lines

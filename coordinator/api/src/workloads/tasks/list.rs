@@ -52,30 +52,46 @@ impl TaskRequest {
         })?;
         let selected = self.select(tasks)?;
         let indexes = selected.iter().take(self.page.limit().min(MAX_PAGE));
-        let mut items: Vec<_> = indexes.map(|index| outline(parent, tasks, index)).collect();
-        // The record of an index that waits for its rerun is that of the previous run.
-        let created = items.iter_mut().filter(|item| !tasks.waiting.contains(item.index));
-        let (found, recorded): (Vec<_>, Vec<_>) = api.reasons().with(view, |waiting| {
-            let copy = |index| Some(FoundWorkload::of(view, view.state.find_task(parent, index)?, waiting));
-            created.filter_map(|item| Some((copy(item.index)?, item))).unzip()
-        });
-        for (item, copy) in recorded.into_iter().zip(load_blocking(api.handle(), found)?) {
-            if let Some(copy) = copy {
-                add_record(item, &copy.shown_to(api));
-            }
-        }
+        let items = summaries(api, view, parent, indexes)?;
         let rest = items.last().and_then(|last| Remainder::after(last.index, selected.len() as usize - items.len()));
         Ok(self.page.list("TaskList", view.state.applied, items, rest))
     }
 
     /// Returns the indexes of this page and all later ones.
     fn select(&self, tasks: &Tasks) -> Result<IndexSet, ApiError> {
-        let sets = by_state(tasks).into_iter().filter(|(state, _)| self.state.is_none_or(|wanted| wanted == *state));
         let shown = self.page.parse_after(|last| last.parse::<u32>().ok())?.map(|last| 0..=last);
-        let rest =
-            IndexSet::from_ranges(sets.flat_map(|(_, set)| set.ranges())).difference(&IndexSet::from_ranges(shown));
+        let rest = in_state(tasks, self.state).difference(&IndexSet::from_ranges(shown));
         Ok(self.indexes.as_ref().map(|wanted| rest.intersection(wanted)).unwrap_or(rest))
     }
+}
+
+/// Describes some tasks of a parent. It blocks.
+pub(crate) fn summaries(
+    api: &Api,
+    view: &View<'_>,
+    parent: &Workload,
+    indexes: impl Iterator<Item = u32>,
+) -> Result<Vec<TaskSummary>, ApiError> {
+    let Some(tasks) = &parent.tasks else { return Ok(vec![]) };
+    let mut items: Vec<_> = indexes.map(|index| outline(parent, tasks, index)).collect();
+    // The record of an index that waits for its rerun is that of the previous run.
+    let created = items.iter_mut().filter(|item| !tasks.waiting.contains(item.index));
+    let (found, recorded): (Vec<_>, Vec<_>) = api.reasons().with(view, |waiting| {
+        let copy = |index| Some(FoundWorkload::of(view, view.state.find_task(parent, index)?, waiting));
+        created.filter_map(|item| Some((copy(item.index)?, item))).unzip()
+    });
+    for (item, copy) in recorded.into_iter().zip(load_blocking(api.handle(), found)?) {
+        if let Some(copy) = copy {
+            add_record(item, &copy.shown_to(api));
+        }
+    }
+    Ok(items)
+}
+
+/// Returns the indexes in a state, or all.
+pub(crate) fn in_state(tasks: &Tasks, wanted: Option<TaskState>) -> IndexSet {
+    let sets = by_state(tasks).into_iter().filter(|(state, _)| wanted.is_none_or(|wanted| wanted == *state));
+    IndexSet::from_ranges(sets.flat_map(|(_, set)| set.ranges()))
 }
 
 fn by_state(tasks: &Tasks) -> [(TaskState, &TaskSet); 6] {
@@ -102,6 +118,7 @@ fn outline(parent: &Workload, tasks: &Tasks, index: u32) -> TaskSummary {
         attempt: attempt.map(|attempt| attempt.number.0),
         cluster: attempt.map(|attempt| attempt.cluster.clone()),
         exit_code: None,
+        parameters: parent.parameters_of(index, tasks.variant_of(index)),
         message: match (state, attempt) {
             (_, Some(attempt)) => format!("ended in attempt {} of the Job", attempt.number),
             (TaskState::Queued, None) => "waiting for its turn".into(),

@@ -6,6 +6,7 @@ pub mod status;
 
 use axum::Json;
 use axum::extract::{Path, Query};
+use axum::http::HeaderMap;
 use coordinator::handle::{Consistency, View};
 use engine::commands::{Command, Outcome};
 use protocol::api::{CancelTasksRequest, RerunRequest, RerunResult, WorkloadObject};
@@ -26,25 +27,29 @@ pub async fn rerun(
     Path(path): Path<(String, String)>,
     dry_run: DryRun,
     body: RequestBody,
-) -> Result<Json<RerunResult>, ApiError> {
+) -> Result<(HeaderMap, Json<RerunResult>), ApiError> {
     let key = key(path)?;
-    let RerunRequest { indexes, request_id } = body.parse_or_default()?;
+    let RerunRequest { indexes, request_id, changes } = body.parse_or_default()?;
     let uid = target(&api, &key, indexes.as_ref()).await?;
-    // A rerun replaces the records and logs of its tasks, so it must not begin without their code.
-    let code = api.look(Consistency::Stale, key.clone(), |_, array| array.spec.code.as_ref()?.parse().ok());
-    let code = code.await?.flatten().map(|digest| (&key, digest));
-    Box::pin(super::code::confirm(&api, Vec::from_iter(code))).await.map_err(as_conflict)?;
-    let command = Command::Rerun { key, uid, indexes, request: request_id };
+    let wanted = indexes.clone();
+    let specs = api.look_aside(Consistency::Stale, key.clone(), move |_, array| {
+        let tasks = array.tasks.as_ref()?;
+        Some(tasks.specs_for(&tasks.to_rerun(wanted.as_ref())).collect())
+    });
+    let specs = specs.await?.flatten().unwrap_or_default();
+    let warnings = Box::pin(super::rerun::admit_tasks(&api, &key, specs, &changes)).await.map_err(as_conflict)?;
+    let changes = (!changes.is_empty()).then(|| Box::new(changes));
+    let command = Command::Rerun { key, uid, indexes, request: request_id, changes };
     match submit(&api, dry_run, &command, |outcome: &Outcome, _: &View<'_>| outcome.clone())
         .await
         .map_err(as_conflict)?
     {
-        Outcome::Rerun { tasks, .. } => Ok(Json(RerunResult { tasks })),
+        Outcome::Rerun { tasks, .. } => Ok((super::warning_headers(&warnings), Json(RerunResult { tasks }))),
         other => Err(ApiError::Unavailable(format!("unexpected result of a rerun: {other:?}"))),
     }
 }
 
-/// `POST …/namespaces/{ns}/workloads/{name}/tasks/cancel?now=true&user=NAME`. It has a path of its own, because an
+/// `POST …/namespaces/{ns}/workloads/{name}/tasks/cancel?now=true&user=NAME&reason=TEXT`. It has a path of its own, because an
 /// older coordinator would ignore a new parameter of `cancel`, and end the whole workload.
 pub async fn cancel(
     api: Api,
@@ -58,6 +63,7 @@ pub async fn cancel(
     let uid = target(&api, &key, Some(&indexes)).await?;
     let user = requester(&params)?;
     let command = Command::CancelTasks { key: key.clone(), uid, indexes, user, is_immediate: params.switch("now")? };
+    let command = super::with_reason(command, &params)?;
     end(&api, dry_run, &command, &key).await.map_err(as_conflict)?.map(Json).ok_or_else(|| no_workload(&key))
 }
 

@@ -4,6 +4,7 @@ use engine::State;
 use engine::lifecycle::Phase;
 use engine::reasons::Waiting;
 use engine::state::Workload;
+use protocol::api::TaskOf;
 use protocol::api::{CompletionsStatus, TasksStatus};
 use protocol::workload::IndexSet;
 
@@ -64,4 +65,15 @@ pub fn in_queue<'a>(state: &'a State, workload: &'a Workload) -> Option<&'a Work
 /// Returns the workload whose row shows this one: its array or Job if it is a task, else itself.
 pub fn listed_as<'a>(state: &'a State, workload: &'a Workload) -> &'a Workload {
     workload.task.as_ref().and_then(|_| state.parent_of(&workload.key)).unwrap_or(workload)
+}
+
+/// Returns the place of a task in its parent, with its parameters.
+pub fn task_of(workload: &Workload, parent: Option<&Workload>) -> Option<TaskOf> {
+    let task = workload.task.as_ref()?;
+    Some(TaskOf {
+        workload: task.parent.clone(),
+        index: task.index,
+        parameters: parent.map(|parent| parent.parameters_of(task.index, workload.variant)).unwrap_or_default(),
+        commit: parent.and_then(|parent| parent.commit_of(workload.variant)).cloned(),
+    })
 }

@@ -97,7 +97,7 @@ async fn start_guard(
     blocking(move || durable::write_json(&planned.path("plan.json"), &plan))
         .await
         .map_err(|e| PrepareError::io("cannot write the attempt's plan", e))?;
-    inner.emit(attempt, handle, AttemptState::Starting { waiting_for: "its guard".into() }).await;
+    inner.emit(attempt, handle, AttemptState::Starting { waiting_for: "processes to start".into() }).await;
     let own_log = |e| PrepareError::io("cannot open the guard's log", e);
     let log = std::fs::File::create(record.path("logs/guard.log")).map_err(own_log)?;
     let (program, arguments) = inner.config.guard.split_first().ok_or(PrepareError::NoGuard)?;
@@ -151,7 +151,7 @@ pub(super) async fn adopt(
         handle.state.send_replace(state.clone());
         return Ok(state);
     }
-    handle.state.send_replace(AttemptState::Starting { waiting_for: "its guard's status".into() });
+    handle.state.send_replace(AttemptState::Starting { waiting_for: "the state of its processes".into() });
     let mut state = handle.state.subscribe();
     let span = span::of_attempt(attempt, order.as_ref().map(|order| &order.launch));
     // The age of the existing tokens is unknown, so they are requested again.

@@ -22,6 +22,7 @@ mod python;
 mod ray;
 mod retention;
 mod settle;
+mod setup;
 mod spark;
 mod spark_java;
 mod tokens;

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use agent_runtime::guard::plan::MEMBER;
 use agent_runtime::guard::plan::Plan;
 use agent_runtime::guard::record::GuardRecord;
 use agent_runtime::members::{Member, members};
@@ -55,8 +56,7 @@ pub(super) async fn plan(
         return Err(PrepareError::Unsupported { feature, cluster: inner.config.cluster.clone() });
     }
     let code = order.launch.spec.code.as_ref().map(|_| super::code::directory(record));
-    let written = order.launch.spec.working_dir.as_ref().map(PathBuf::from);
-    let working_dir = code.clone().or(written).unwrap_or_else(|| record.path("work"));
+    let working_dir = super::code::working_dir(record, &order.launch.spec);
     let layout = Layout {
         order,
         record,
@@ -68,6 +68,12 @@ pub(super) async fn plan(
         .map_err(|cause| PrepareError::io(format!("can't create its folder {STATUS}"), cause))?;
     let mut plan = frameworks::plan(framework, inner, &layout, progress).await?;
     plan.scratch.extend(code);
+    if order.launch.spec.setup.is_some() {
+        plan.scratch.push(super::setup::packages(record));
+        for member in plan.processes.iter_mut().filter(|process| process.env.contains_key(MEMBER)) {
+            super::setup::add(member, &order.launch.spec, record);
+        }
+    }
     if inner.config.users == JobUsers::Own {
         let user = users::new_user();
         plan.user = Some(user);

@@ -101,7 +101,7 @@ impl PythonEnv {
                 Err(TryLockError::Error(e)) => return Err(e),
                 Err(TryLockError::WouldBlock) => {
                     let s = began.elapsed().as_secs();
-                    progress(&format!("waiting for another process that installs {} ({s} s)", self.title));
+                    progress(&format!("another process that installs {} ({s} s)", self.title));
                     tokio::time::sleep(Duration::from_millis(500)).await;
                 }
             }
@@ -157,7 +157,7 @@ impl InstallStep<'_> {
         command.stdout(out.try_clone().map_err(io_failed)?).stderr(out);
         let mut child = command.spawn().map_err(io_failed)?;
         let status = loop {
-            (self.progress)(&format!("installing {} ({} s)", self.title, self.began.elapsed().as_secs()));
+            (self.progress)(&format!("the installation of {} ({} s)", self.title, self.began.elapsed().as_secs()));
             if let Ok(status) = tokio::time::timeout(Duration::from_secs(1), child.wait()).await {
                 break status.map_err(io_failed)?;
             }
@@ -242,7 +242,7 @@ mod tests {
         let waited = Arc::new(AtomicU32::new(0));
         let seen = waited.clone();
         let progress: Progress = Arc::new(move |text| {
-            seen.fetch_add(u32::from(text.starts_with("waiting for another")), Ordering::Relaxed);
+            seen.fetch_add(u32::from(text.starts_with("another process")), Ordering::Relaxed);
         });
         let build = || BARE.ready_with(python.clone(), cache.path(), progress.clone());
         let (one, other) = tokio::join!(build(), build());

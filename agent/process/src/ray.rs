@@ -162,7 +162,9 @@ pub(super) fn resize(
             None => {
                 let group = order.placement.iter().position(|g| g.group == assigned.group).unwrap_or_default();
                 let place = format!("{group}x{}", assigned.rank);
-                start.push(cluster.node(record, &member, &place, base.of_member(&member, []))?);
+                let mut node = cluster.node(record, &member, &place, base.of_member(&member, []))?;
+                super::setup::add(&mut node, &order.spec, record);
+                start.push(node);
             }
         }
     }
@@ -282,6 +284,8 @@ fn shared_environment(layout: &Layout<'_>, python: &Path) -> BTreeMap<String, St
         ("NO_COLOR", "1".to_owned()),
     ]
     .into_iter()
+    // A setup may take any time, and its failure ends the attempt anyway.
+    .chain(layout.order.launch.spec.setup.as_ref().map(|_| ("TIDEWATER_RAY_START_TIMEOUT", "inf".to_owned())))
     .chain(DASHBOARD_TIME.map(|(name, seconds)| (name, seconds.to_owned())))
     .map(|(name, value)| (name.to_owned(), value))
     .collect()

@@ -15,7 +15,7 @@ import urllib.request
 
 POLL_S = 0.25
 # Time for the head to start and the gang to join, and time that a running head may not respond.
-START_TIMEOUT_S = 180
+START_TIMEOUT_S = float(os.environ.get("TIDEWATER_RAY_START_TIMEOUT", 180))
 RESPONSE_TIMEOUT_S = 60
 HEAD_CHECK_S = 2
 TAIL_BYTES = 2048
@@ -83,7 +83,7 @@ class Job:
                 last = error
             if time.monotonic() > deadline:
                 detail = "" if problem.endswith("joined") else f" ({last})"
-                self.fail("infrastructure", f"Ray did not start within {START_TIMEOUT_S} s: {problem}{detail}")
+                self.fail("infrastructure", f"Ray did not start within {START_TIMEOUT_S:g} s: {problem}{detail}")
             if problem != reported:
                 reported = problem
                 self.write_status(problem)

@@ -16,7 +16,7 @@ import socket
 import sys
 import time
 
-TIMEOUT_S = 180
+TIMEOUT_S = float(os.environ.get("TIDEWATER_RAY_START_TIMEOUT", 180))
 # The job API, the list of nodes, and the state API that programs may use. UsageStatsHead must stay out: it queries the
 # metadata addresses of three clouds even if usage statistics are off.
 DASHBOARD = "JobHead,NodeHead,StateHead"
@@ -31,7 +31,7 @@ def wait_for(head):
             return
         except OSError as error:
             if time.monotonic() > deadline:
-                sys.exit(f"the Ray head at {head} did not listen within {TIMEOUT_S} s: {error}")
+                sys.exit(f"the Ray head at {head} did not listen within {TIMEOUT_S:g} s: {error}")
         time.sleep(0.1)
 
 

@@ -47,8 +47,10 @@ pub fn settle(record: &GuardRecord, attempt: &str, ending: Option<Ending>) -> Re
         (None, None, None) => Ending::Failed {
             class: FailureClass::Infrastructure,
             message: match record.started()? {
-                Some(_) => format!("its guard was killed, and its {ended} remaining processes were ended"),
-                None => "its agent or guard was killed before it started".into(),
+                Some(_) => {
+                    format!("the process that supervises it was killed, and its {ended} remaining processes were ended")
+                }
+                None => "its agent or its supervising process was killed before it started".into(),
             },
             exit_code: None,
         },

@@ -12,6 +12,7 @@ pub mod logs;
 pub mod members;
 pub mod page;
 pub mod ray_job;
+pub mod setup;
 pub mod span;
 pub mod task;
 pub mod tokens;

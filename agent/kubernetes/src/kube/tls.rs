@@ -22,7 +22,7 @@ use super::verifier::{Trust, verifier_by};
 
 type Cause = Box<dyn std::error::Error + Send + Sync>;
 
-/// What is wrong with the TLS settings of a kubeconfig.
+/// An error in the TLS settings of a kubeconfig.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum TlsSettingsError {
     #[error(transparent)]

@@ -1,6 +1,7 @@
 //! Copies the output of an attempt's processes from pipes into its logs. So the logs stay within their limit, and no
 //! process fails because the disk is full. Each pipe has a thread, because a slow disk must not delay a signal.
 
+use protocol::failure::SEARCHED_BYTES;
 use std::collections::BTreeMap;
 use std::io::{self, PipeReader, PipeWriter, Read};
 use std::os::fd::AsRawFd;
@@ -11,7 +12,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use super::executors::ExecutorLogs;
 use super::record::GuardRecord;
-use super::{sys, tail};
+use super::sys;
 use crate::logs::{LIMIT_FILE, LogWriter};
 
 /// The file in the folder of logs that says that its guard also copies those of Spark's executors.
@@ -100,7 +101,7 @@ impl Output {
         let Some(pipe) = self.pipes.get(member) else { return String::new() };
         let mut pipe = lock(pipe);
         pipe.copy(&self.logs);
-        tail::of_end(&pipe.end)
+        String::from_utf8_lossy(&pipe.end).into_owned()
     }
 
     /// Waits until all output is in the logs. No process may be left.
@@ -131,8 +132,8 @@ impl Pipe {
                 Err(error) => return error.kind() == io::ErrorKind::WouldBlock,
             };
             logs.append(&self.member, bytes);
-            self.end.extend_from_slice(&bytes[bytes.len().saturating_sub(tail::BYTES)..]);
-            self.end.drain(..self.end.len().saturating_sub(tail::BYTES));
+            self.end.extend_from_slice(&bytes[bytes.len().saturating_sub(SEARCHED_BYTES)..]);
+            self.end.drain(..self.end.len().saturating_sub(SEARCHED_BYTES));
         }
         true
     }

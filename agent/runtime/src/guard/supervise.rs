@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use pod_guard::fence::{Fence, Permission};
 use protocol::errors::FailureClass;
+use protocol::failure::{is_of_setup, with_log};
 
 use super::commands::Commands;
 use super::durable;
@@ -452,10 +453,8 @@ fn failure(plan: &Plan, process: &Process, exit: Exit, oom: Option<OomKills>, ou
             (FailureClass::User, format!("member {name} was killed by {}", sys::signal_name(n)), 128 + n)
         }
     };
-    let class = if process.role == Role::Supports { FailureClass::Infrastructure } else { class };
-    let message = match output.last_lines(name) {
-        lines if lines.is_empty() => format!("{what}; its log is empty"),
-        lines => format!("{what}; the end of its log:\n{lines}"),
-    };
+    let log = output.last_lines(name);
+    let class = if process.role == Role::Supports && !is_of_setup(&log) { FailureClass::Infrastructure } else { class };
+    let message = with_log(&what, &log);
     Ending::Failed { class, message, exit_code: Some(exit_code) }
 }

@@ -7,7 +7,7 @@ use super::log_file::open_log;
 
 /// The maximum number of lines and bytes.
 const LINES: usize = 12;
-pub(super) const BYTES: usize = 2048;
+const BYTES: usize = 2048;
 
 /// Returns the last lines of a file, or an empty string if it is empty or unreadable.
 pub fn last_lines(path: &Path) -> String {
@@ -23,7 +23,7 @@ fn read_end(path: &Path) -> std::io::Result<String> {
 }
 
 /// Returns the last lines among the last [`BYTES`] of a log.
-pub(super) fn of_end(bytes: &[u8]) -> String {
+fn of_end(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
     let mut lines: Vec<&str> = text.lines().collect();
     // The first line may be incomplete, so it is dropped unless it is the only one.

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use self::end::scope::ObjectScope;
 use self::end::{END_GRACE_MS, clean_up, confirm, delete, inquiry};
 use self::follow::job_progress;
-use super::context::attempt::{AttemptContext, shorten};
+use super::context::attempt::AttemptContext;
 use super::judge::verdict::Verdict;
 use super::logs::copier::Copier;
 use super::objects::departed::DepartedPod;
@@ -127,10 +127,8 @@ async fn live(context: &AttemptContext, start: Start<'_>, copier: &mut Copier) -
     if state != AttemptState::Succeeded {
         confirm::find_vanished(context).await;
     }
-    Ending {
-        outcome: Outcome { state: shorten(state), late: context.expects_late_objects(), is_provisional, was_stuck },
-        grace_ms,
-    }
+    let state = Box::pin(end::quoted_log::add(context, state)).await;
+    Ending { outcome: Outcome { state, late: context.expects_late_objects(), is_provisional, was_stuck }, grace_ms }
 }
 
 /// Launches an attempt, or takes over its objects, and follows it until it ends.

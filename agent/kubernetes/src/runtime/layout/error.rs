@@ -22,12 +22,12 @@ pub enum ManifestError {
     NoPlacement(String),
     /// The workload fails over, and this cluster has no guards.
     #[error(
-        "spec.onClusterLoss is failover, and this cluster's agent has no guards; set --guard-image, --guard-address and --listen-guards there"
+        "spec.onClusterLoss is failover, and this cluster's agent is not set up for that; set --guard-image, --guard-address and --listen-guards there"
     )]
     NoGuard,
     /// The command that a guard has to start is unknown.
     #[error(
-        "spec.onClusterLoss is failover, and {field} is not set: a guard in the container starts its command, and does not know the image's own; name it"
+        "spec.onClusterLoss is failover, and {field} is not set: Tidewater has to start the command, and does not know the image's own; name it"
     )]
     NoCommand {
         /// The missing field.

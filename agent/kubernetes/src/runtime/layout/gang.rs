@@ -23,7 +23,7 @@ pub(crate) enum MemberRole {
     Dispensable,
 }
 
-/// What an attempt needs of one group.
+/// The needs of one group of an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct GroupRole {
     pub role: MemberRole,

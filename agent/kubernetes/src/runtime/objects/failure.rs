@@ -233,7 +233,7 @@ pub(crate) fn last_crash_failure(pod: &Pod) -> Option<AttemptState> {
 }
 
 /// Returns the main container if it has failed, else the one that failed first.
-fn first_failed(pod: &Pod) -> Option<(&str, &ContainerStateTerminated)> {
+pub(crate) fn first_failed(pod: &Pod) -> Option<(&str, &ContainerStateTerminated)> {
     let main = main_container(pod);
     failed_containers(pod).min_by_key(|(name, end)| (Some(*name) != main, end.finished_at.as_ref().map(|t| t.0)))
 }
@@ -243,7 +243,7 @@ fn exit_failure(pod: &Pod, container: &str, end: &ContainerStateTerminated) -> A
     let pod = described(pod);
     let said = end.message.as_deref().unwrap_or_default();
     if container == GUARD_CONTAINER {
-        return infrastructure(format!("the guard could not be copied into {pod}: {}", said.trim()));
+        return infrastructure(format!("{pod} could not be prepared for failover: {}", said.trim()));
     }
     if container == CODE_CONTAINER {
         let class =
@@ -254,7 +254,7 @@ fn exit_failure(pod: &Pod, container: &str, end: &ContainerStateTerminated) -> A
     if code == FENCED
         && let Some(said) = said.strip_prefix(MESSAGE)
     {
-        return infrastructure(format!("the guard of {pod} ended it: {}", said.trim()));
+        return infrastructure(format!("{pod} stopped itself: {}", said.trim()));
     }
     let more = end.message.as_deref().map(|m| format!(": {}", m.trim())).unwrap_or_default();
     match end.reason.as_deref().unwrap_or_default() {

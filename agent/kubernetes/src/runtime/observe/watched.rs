@@ -21,6 +21,21 @@ pub(crate) struct ObjectKey {
     pub name: String,
 }
 
+impl ObjectKey {
+    /// Returns `None` for an object that belongs to no attempt.
+    fn from_metadata(
+        labels: &Option<BTreeMap<String, String>>,
+        namespace: &Option<String>,
+        name: &Option<String>,
+    ) -> Option<Self> {
+        Some(Self {
+            attempt: attempt_of(labels.as_ref())?,
+            namespace: namespace.clone().unwrap_or_default(),
+            name: name.clone()?,
+        })
+    }
+}
+
 /// The part of an object that is kept.
 pub(crate) enum ObservedState {
     Pod(Box<Pod>),
@@ -37,12 +52,7 @@ impl Followed for Pod {
     }
 
     fn key(&self) -> Option<Self::Key> {
-        let namespace = self.metadata.namespace.clone().unwrap_or_default();
-        Some(ObjectKey {
-            attempt: attempt_of(self.metadata.labels.as_ref())?,
-            namespace,
-            name: self.metadata.name.clone()?,
-        })
+        ObjectKey::from_metadata(&self.metadata.labels, &self.metadata.namespace, &self.metadata.name)
     }
 
     fn summary(self) -> Option<ObservedState> {
@@ -78,12 +88,7 @@ impl Followed for StatusObject {
     }
 
     fn key(&self) -> Option<Self::Key> {
-        let namespace = self.metadata.namespace.clone().unwrap_or_default();
-        Some(ObjectKey {
-            attempt: attempt_of(self.metadata.labels.as_ref())?,
-            namespace,
-            name: self.metadata.name.clone()?,
-        })
+        ObjectKey::from_metadata(&self.metadata.labels, &self.metadata.namespace, &self.metadata.name)
     }
 
     fn summary(self) -> Option<ObservedState> {

@@ -4,6 +4,7 @@
 pub(super) mod confirm;
 pub(super) mod delete;
 pub(super) mod inquiry;
+pub(super) mod quoted_log;
 pub(crate) mod scope;
 mod secrets;
 mod stop;

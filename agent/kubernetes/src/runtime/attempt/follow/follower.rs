@@ -331,5 +331,5 @@ impl Follower<'_> {
 fn guards_without_lease(context: &AttemptContext, manifests: &Manifests, objects: &AttemptObjects) -> Option<String> {
     let with_lease = context.shared.guard_leases.count(context.attempt)?;
     let running = progress::running_guards(manifests, objects);
-    (with_lease < running).then(|| format!("permission to start: {with_lease} of {running} guards in its pods have it"))
+    (with_lease < running).then(|| format!("permission to start: {with_lease} of {running} containers have it"))
 }

@@ -55,7 +55,7 @@ impl LayoutHook for RayJobHook {
     fn edit_before_pods(&self, layout: &Layout<'_>, draft: &mut Draft) -> Result<Vec<PodSlot>, ManifestError> {
         // A new head would not know the job, which would then be submitted again.
         let mut annotations = json!({"ray.io/disable-provisioned-head-restart": "true"});
-        if layout.order.spec.fence().is_some() {
+        if layout.order.spec.fence().is_some() || layout.order.spec.setup.is_some() {
             annotations["ray.io/overwrite-container-cmd"] = json!("true");
         }
         merge(&mut draft.object["metadata"]["annotations"], annotations);

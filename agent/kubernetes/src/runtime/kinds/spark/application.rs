@@ -60,7 +60,10 @@ impl<'a> Application<'a> {
     pub(crate) fn main(&self) -> String {
         let main = &self.spec.main;
         if self.layout.order.spec.code.is_some() && !main.starts_with('/') && !main.contains(':') {
-            format!("local://{}", path_for_spark(main))
+            match self.layout.order.spec.folder_in_code() {
+                Some(_) => format!("local://{}/{main}", self.layout.working_dir()),
+                None => format!("local://{}", path_for_spark(main)),
+            }
         } else {
             main.clone()
         }

@@ -19,6 +19,11 @@ pub(crate) const FOLDER: &str = "/tidewater-work";
 pub(crate) const DIRECTORY: &str = "/tidewater-work/code";
 
 impl Layout<'_> {
+    /// Returns the directory within the code in which commands run.
+    pub(crate) fn working_dir(&self) -> String {
+        self.order.spec.folder_in_code().map_or_else(|| DIRECTORY.to_owned(), |folder| format!("{DIRECTORY}/{folder}"))
+    }
+
     /// Mounts the code in all containers. It becomes the working directory of the first one, unless that states its own.
     pub(crate) fn add_code(&self, template: &mut Value, placement: &GroupPlacement) -> Result<(), ManifestError> {
         let Some(digest) = &self.order.spec.code else { return Ok(()) };
@@ -34,7 +39,7 @@ impl Layout<'_> {
         push(&mut template["spec"]["volumes"], [volume.volume()]);
         let directory = &mut template["spec"]["containers"][0]["workingDir"];
         if directory.as_str().is_none_or(str::is_empty) {
-            *directory = json!(DIRECTORY);
+            *directory = json!(self.working_dir());
         }
         let env = [
             variable(MARK, &self.order.attempt.to_string()),

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::slot::{DefaultCommand, MANIFEST_COMMAND};
 use crate::runtime::layout::error::ManifestError;
 use crate::runtime::layout::input::{Guard, Layout};
-use crate::runtime::objects::fields::{Access, Volume, amounts, literal, merge, push, variable};
+use crate::runtime::objects::fields::{Access, Volume, amounts, merge, push, variable};
 use crate::runtime::objects::pods::GUARD_CONTAINER;
 
 /// The guard's path in its image.
@@ -48,11 +48,7 @@ impl Layout<'_> {
             for (index, container) in template["spec"][kind].as_array_mut().into_iter().flatten().enumerate() {
                 let is_first = kind == "containers" && index == 0;
                 let default = if is_first { default } else { &DefaultCommand::Unknown(MANIFEST_COMMAND) };
-                let command: Vec<Value> = match (container["command"].as_array(), default) {
-                    (Some(command), _) => command.clone(),
-                    (None, DefaultCommand::Known(words)) => words.iter().map(|word| json!(literal(word))).collect(),
-                    (None, DefaultCommand::Unknown(field)) => return Err(ManifestError::NoCommand { field }),
-                };
+                let command = default.for_container(container)?;
                 let guarded = ["run", "--"].map(|word| json!(word)).into_iter().chain(command);
                 container["command"] = [json!(GUARD)].into_iter().chain(guarded).collect();
                 push(&mut container["env"], env.clone());

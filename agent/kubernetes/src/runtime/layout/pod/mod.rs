@@ -14,6 +14,7 @@ pub(crate) mod priority;
 pub(crate) mod resources;
 mod restarts;
 mod security;
+mod setup;
 pub(crate) mod slot;
 pub(crate) mod tokens;
 pub(crate) mod volumes;
@@ -33,7 +34,7 @@ impl Layout<'_> {
     pub(crate) fn build_pod(&self, template: &mut Value, slot: &PodSlot) -> Result<(), ManifestError> {
         let placement = &slot.placement;
 
-        // What the containers get.
+        // Devices, variables and security settings of the containers.
         self.rename_devices(template, placement);
         self.yield_to_limit_range(template);
         self.set_environment(template, slot);
@@ -61,6 +62,7 @@ impl Layout<'_> {
         self.set_priority(template);
         self.set_scheduler(template);
         self.set_grace_period(template, placement);
+        self.add_setup(template, slot)?;
 
         // Both orders mean the same. Each keeps the lists of volumes as earlier releases wrote them.
         if self.is_translated() {

@@ -3,6 +3,8 @@
 use protocol::control::GroupPlacement;
 use serde_json::Value;
 
+use crate::runtime::layout::error::ManifestError;
+use crate::runtime::objects::fields::literal;
 use crate::runtime::objects::fields::member_variable;
 
 /// The field to name if a container has no command.
@@ -15,7 +17,7 @@ pub(crate) struct PodSlot {
     pub placement: GroupPlacement,
     /// The variables beyond those of every member.
     pub env: Vec<Value>,
-    /// The command that a guard starts if the first container has none.
+    /// The command that a guard or a setup starts if the first container has none.
     pub default_command: DefaultCommand,
     /// The name of a pod for a dry run. `None` if the agent creates the pod itself.
     pub sample_name: Option<String>,
@@ -31,6 +33,17 @@ pub(crate) enum DefaultCommand {
     Known(Vec<String>),
     /// The command is unknown, and this field would define it.
     Unknown(&'static str),
+}
+
+impl DefaultCommand {
+    /// Returns a container's own command, or else this one.
+    pub(super) fn for_container(&self, container: &Value) -> Result<Vec<Value>, ManifestError> {
+        match (container["command"].as_array(), self) {
+            (Some(command), _) => Ok(command.clone()),
+            (None, Self::Known(words)) => Ok(words.iter().map(|word| literal(word).into()).collect()),
+            (None, Self::Unknown(field)) => Err(ManifestError::NoCommand { field }),
+        }
+    }
 }
 
 impl PodSlot {

@@ -65,6 +65,16 @@ pub enum ClientError {
         /// The workload.
         workload: WorkloadKey,
     },
+    /// A workload that was waited for can't start, because a stage before it has failed. It stays queued.
+    #[error("{} can't start, because {dependency}{}", .workload.name, after_colon(.cause))]
+    Blocked {
+        /// The workload.
+        workload: WorkloadKey,
+        /// The stage that has failed.
+        dependency: protocol::api::FailedDependency,
+        /// The cause of that failure, unless its record is gone or hidden.
+        cause: Option<String>,
+    },
     /// The response is not one of this API.
     #[error("the server at {server} sent an invalid response: {problem}")]
     InvalidResponse {
@@ -73,6 +83,10 @@ pub enum ClientError {
         /// The problem.
         problem: String,
     },
+}
+
+fn after_colon(text: &Option<String>) -> String {
+    text.as_ref().map(|text| format!(": {text}")).unwrap_or_default()
 }
 
 impl ClientError {

@@ -109,6 +109,15 @@ impl Execution {
         input: &mut mpsc::Receiver<ExecInput>,
         mut write: impl FnMut(ExecOutput<'_>) -> Result<(), E>,
     ) -> Result<Option<CommandEnd>, E> {
+        self.run_async(input, |output| std::future::ready(write(output))).await
+    }
+
+    /// Works like [`Self::run`]. While `write` waits, the command's output does too, but its input keeps flowing.
+    pub async fn run_async<E, F: Future<Output = Result<(), E>>>(
+        self,
+        input: &mut mpsc::Receiver<ExecInput>,
+        mut write: impl FnMut(ExecOutput<'_>) -> F,
+    ) -> Result<Option<CommandEnd>, E> {
         let (mut sink, mut messages) = self.0.split();
         let transmit = async {
             loop {
@@ -131,8 +140,8 @@ impl Execution {
             while let Some(Ok(message)) = messages.next().await {
                 match &message {
                     Message::Binary(data) => match &data[..] {
-                        [STDOUT, data @ ..] => write(ExecOutput::Output(data))?,
-                        [STDERR, data @ ..] => write(ExecOutput::Errors(data))?,
+                        [STDOUT, data @ ..] => write(ExecOutput::Output(data)).await?,
+                        [STDERR, data @ ..] => write(ExecOutput::Errors(data)).await?,
                         // An API server copies each channel by itself, so output may follow the status.
                         [STATUS, data @ ..] => status.extend_from_slice(data),
                         _ => {}

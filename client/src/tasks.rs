@@ -1,11 +1,11 @@
 //! The tasks of arrays.
 
-use protocol::api::{CancelTasksRequest, RerunRequest, RerunResult, TaskState, TaskSummary, WorkloadObject};
+use protocol::api::{TaskState, TaskSummary, WorkloadObject};
 use protocol::ids::WorkloadKey;
 use protocol::workload::IndexSet;
-use reqwest::Method;
 
-use crate::workloads::{cancel_query, workload_path};
+use crate::Cancellation;
+use crate::workloads::workload_path;
 use crate::{Client, ClientError, DEFAULT_PAGE_SIZE, Pages, Reply};
 
 /// Selects tasks; by default all.
@@ -34,14 +34,6 @@ impl Client {
         Ok(self.tasks(key, &query).whole().await?.items.pop())
     }
 
-    /// Runs an array's failed tasks again, or the failed and cancelled ones among `indexes`.
-    pub async fn rerun(&self, key: &WorkloadKey, indexes: Option<IndexSet>) -> Result<RerunResult, ClientError> {
-        let path = [&workload_path(key)[..], &["rerun"]].concat();
-        let request = RerunRequest { indexes, request_id: Some(manifest::new_uid()) };
-        let body = serde_json::to_vec(&request).expect("a request has only text keys");
-        self.request(Method::POST, &path, &[], Some(&body)).await?.read()
-    }
-
     /// Cancels some tasks, and returns their array or Job. If `is_immediate`, they get no grace period.
     pub async fn cancel_tasks(
         &self,
@@ -49,8 +41,6 @@ impl Client {
         indexes: IndexSet,
         is_immediate: bool,
     ) -> Result<Reply<WorkloadObject>, ClientError> {
-        let path = [&workload_path(key)[..], &["tasks", "cancel"]].concat();
-        let body = serde_json::to_vec(&CancelTasksRequest { indexes }).expect("a request has only text keys");
-        self.request(Method::POST, &path, &cancel_query(is_immediate), Some(&body)).await?.read()
+        self.cancel_with(key, &Cancellation { indexes: Some(indexes), is_immediate, reason: None }).await
     }
 }

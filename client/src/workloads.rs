@@ -1,7 +1,9 @@
 //! Reading, watching and ending workloads.
 
+use protocol::api::CancelTasksRequest;
 use protocol::api::{Explanation, Forecast, ForgetRequest, List, WorkloadObject};
 use protocol::ids::{Namespace, WorkloadKey};
+use protocol::workload::IndexSet;
 use reqwest::Method;
 use serde_json::Value;
 
@@ -77,6 +79,17 @@ pub struct LogWindow {
     pub timestamps: bool,
 }
 
+/// The details of a cancellation.
+#[derive(Debug, Clone, Default)]
+pub struct Cancellation {
+    /// The tasks of an array; by default the whole workload.
+    pub indexes: Option<IndexSet>,
+    /// True to skip the grace period.
+    pub is_immediate: bool,
+    /// One line for the workload's status and timeline.
+    pub reason: Option<String>,
+}
+
 impl Client {
     /// Returns a workload.
     pub async fn get(&self, key: &WorkloadKey) -> Result<WorkloadObject, ClientError> {
@@ -140,8 +153,23 @@ impl Client {
 
     /// Cancels a workload and returns its record. If `is_immediate`, it gets no grace period.
     pub async fn cancel(&self, key: &WorkloadKey, is_immediate: bool) -> Result<Reply<WorkloadObject>, ClientError> {
-        let path = [&workload_path(key)[..], &["cancel"]].concat();
-        self.request(Method::POST, &path, &cancel_query(is_immediate), None).await?.read()
+        self.cancel_with(key, &Cancellation { is_immediate, ..Cancellation::default() }).await
+    }
+
+    /// Cancels a workload or some of its tasks, and returns the workload.
+    pub async fn cancel_with(
+        &self,
+        key: &WorkloadKey,
+        how: &Cancellation,
+    ) -> Result<Reply<WorkloadObject>, ClientError> {
+        let mut query = vec![];
+        query.extend(how.is_immediate.then(|| ("now", "true".to_owned())));
+        query.extend(std::env::var("USER").ok().map(|user| ("user", user)));
+        query.extend(how.reason.clone().map(|reason| ("reason", reason)));
+        let request = how.indexes.clone().map(|indexes| CancelTasksRequest { indexes });
+        let body = request.map(|request| serde_json::to_vec(&request).expect("a request has only text keys"));
+        let action: &[&str] = if body.is_some() { &["tasks", "cancel"] } else { &["cancel"] };
+        self.request(Method::POST, &[&workload_path(key)[..], action].concat(), &query, body.as_deref()).await?.read()
     }
 
     /// Keeps a workload in the queue until it is released. A running one is stopped, which costs no retry.
@@ -178,13 +206,6 @@ impl Client {
             Err(e) => Err(e),
         }
     }
-}
-
-pub(crate) fn cancel_query(is_immediate: bool) -> Vec<(&'static str, String)> {
-    let mut query = vec![];
-    query.extend(is_immediate.then(|| ("now", "true".to_owned())));
-    query.extend(std::env::var("USER").ok().map(|user| ("user", user)));
-    query
 }
 
 fn list_path(scope: &Scope) -> Vec<&str> {

@@ -3,18 +3,29 @@
 from . import types
 from .client import Client
 from .display import Capacity, Explanation, Workloads
-from .errors import CodeError, ConfigError, NotFound, Refused, TidewaterError, Unreachable, WorkloadFailed
+from .errors import (
+    CodeError,
+    ConfigError,
+    DependencyFailed,
+    NotFound,
+    Refused,
+    TidewaterError,
+    Unreachable,
+    WorkloadFailed,
+)
 from .specs import batch, ray, spark
-from .workload import Workload
+from .workload import Task, Workload
 
 __all__ = [
     "Capacity",
     "Client",
     "CodeError",
     "ConfigError",
+    "DependencyFailed",
     "Explanation",
     "NotFound",
     "Refused",
+    "Task",
     "TidewaterError",
     "Unreachable",
     "Workload",

@@ -6,13 +6,15 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any, cast
 
-from . import config, types
-from .code import upload
+from . import arguments, config, types
+from .code import upload_with_commit
 from .config import PathLike
 from .display import Capacity, Workloads
 from .errors import Refused
 from .transport import ROOT, Transport, segment
 from .workload import Workload, pages
+
+Dependencies = Workload | str | Iterable[Workload | str]
 
 
 class Client:
@@ -47,11 +49,14 @@ class Client:
         *,
         name: str = "job-",
         code: PathLike | None = None,
-        after: Iterable[Workload | str] = (),
-        array: int | range | str | None = None,
+        setup: str | None = None,
+        after: Dependencies = (),
+        after_any: Dependencies = (),
+        array: arguments.Indexes | None = None,
+        parameters: Iterable[Mapping[str, object]] | None = None,
         parallelism: int | None = None,
         max_failed: int | None = None,
-        env: Mapping[str, str] | None = None,
+        env: Mapping[str, object] | None = None,
         labels: Mapping[str, str] | None = None,
         uid: uuid.UUID | None = None,
     ) -> Workload:
@@ -59,17 +64,26 @@ class Client:
 
         name: The server adds five letters after a final dash.
         code: A directory to upload, which becomes the working directory of every member.
+        setup: A shell command that each member runs first, such as "pip install -r requirements.txt".
         after: Workloads of this namespace that must succeed first.
-        array: A number of tasks, or their indexes, such as `range(1, 11)` or "1,3,7".
+        after_any: Workloads of this namespace that must end first, with any outcome.
+        array: A number of tasks, or their indexes, such as `range(1, 11)`, `[1, 3, 7]` or "0-99%10".
+        parameters: The variables of each task, such as `[{"LR": 0.1}, {"LR": 0.01}]`. They make it an array.
         parallelism: The most tasks of the array that run at once.
         max_failed: No further task of the array starts once this many have failed.
         uid: Makes it safe to repeat the whole call, also from another process: the result is the same workload.
         """
         fields = cast(dict[str, Any], copy.deepcopy(spec))
-        if dependencies := [self._name_of(one) for one in ([after] if isinstance(after, str) else after)]:
-            fields["dependsOn"] = [*fields.get("dependsOn", []), *({"workload": one} for one in dependencies)]
+        arguments.check_name(name)
+        dependencies = [{"workload": one} for one in self._names_of(after)]
+        dependencies += [{"workload": one, "outcome": "any"} for one in self._names_of(after_any)]
+        if dependencies:
+            fields["dependsOn"] = [*fields.get("dependsOn", []), *dependencies]
         if array is not None:
-            fields["array"] = _array(array)
+            fields["array"] = {**fields.get("array", {}), **arguments.array(array)}
+        if parameters is not None:
+            rows = arguments.parameters(parameters)
+            fields["array"] = {**arguments.array(len(rows)), **fields.get("array", {}), "parameters": rows}
         for option, field, value in (
             ("parallelism", "parallelism", parallelism),
             ("max_failed", "maxFailed", max_failed),
@@ -79,13 +93,17 @@ class Client:
                     raise ValueError(f"{option} is for arrays: give `array` too")
                 fields["array"][field] = value
         if env:
-            fields["env"] = {**fields.get("env", {}), **env}
-        if code == "":
-            raise ValueError('code is empty: write "." for the current directory')
-        if code is not None:
-            fields["code"] = upload(self._transport, self.namespace, Path(code))
+            fields["env"] = {**fields.get("env", {}), **arguments.variables(env)}
+        if setup is not None:
+            fields["setup"] = setup
+        folder = Path(code or "", fields.get("workingDir", "")).expanduser()
+        arguments.warn_of_sbatch(fields.get("batch", {}).get("command", []), folder)
         naming = "generateName" if name.endswith("-") else "name"
         metadata = {naming: name, "uid": str(uid or uuid.uuid4()), "labels": dict(labels or {})}
+        if code is not None:
+            fields["code"], commit = upload_with_commit(self._transport, self.namespace, code)
+            if commit:
+                metadata["annotations"] = {"tidewater.dev/git-commit": commit}
         body = {"apiVersion": "tidewater.dev/v1", "kind": "Workload", "metadata": metadata, "spec": fields}
         try:
             return Workload(self._transport, self._transport.request("POST", self._workloads, body=body))
@@ -103,9 +121,16 @@ class Client:
         except Refused:
             return None
 
+    def _names_of(self, dependencies: Dependencies) -> list[str]:
+        if isinstance(dependencies, str) or not isinstance(dependencies, Iterable):
+            return [self._name_of(dependencies)]
+        return [self._name_of(one) for one in dependencies]
+
     def _name_of(self, dependency: Workload | str) -> str:
         if isinstance(dependency, str):
             return dependency
+        if not isinstance(dependency, Workload):
+            raise ValueError(f"a dependency is a submitted workload or its name, not {dependency!r}")
         if dependency.namespace != self.namespace:
             raise ValueError(f"{dependency.name} is in namespace {dependency.namespace}, not in {self.namespace}")
         return dependency.name
@@ -114,12 +139,13 @@ class Client:
         """Returns a workload, or raises NotFound."""
         return Workload(self._transport, self._transport.request("GET", f"{self._workloads}/{segment(name)}"))
 
-    def workloads(self, labels: Mapping[str, str] | None = None) -> Workloads:
-        """Returns the workloads of the namespace that have these labels."""
+    def workloads(self, labels: Mapping[str, str] | None = None, *, phase: str | None = None) -> Workloads:
+        """Returns the workloads of the namespace that have these labels, and this phase, such as "Failed"."""
         wanted = (labels or {}).items()
         items = pages(self._transport, self._workloads)
         selected = (item for item in items if wanted <= item["metadata"].get("labels", {}).items())
-        return Workloads(Workload(self._transport, item) for item in selected)
+        workloads = (Workload(self._transport, item) for item in selected)
+        return Workloads(one for one in workloads if phase is None or one.phase.lower() == phase.lower())
 
     def capacity(
         self,
@@ -136,13 +162,3 @@ class Client:
         """
         query = {"sku": gpu, "region": region, "gang": gang, "gpus-per-node": gpus_per_node, "within": within}
         return Capacity(self._transport.request("GET", "/capacity", query))
-
-
-def _array(array: int | range | str) -> types.WorkloadSpecArray:
-    if isinstance(array, str):
-        return {"indexes": array}
-    indexes = range(array) if isinstance(array, int) else array
-    if not indexes:
-        raise ValueError("an array needs at least one index")
-    is_contiguous = indexes.step == 1
-    return {"indexes": f"{indexes[0]}-{indexes[-1]}" if is_contiguous else ",".join(map(str, sorted(indexes)))}

@@ -6,14 +6,18 @@ Chunks end after files that are chosen by their names, so an edit changes only t
 import hashlib
 import os
 import stat
+import struct
 import sys
 import tarfile
 import warnings
 from collections.abc import Iterator
 from pathlib import Path
+from typing import NamedTuple
 
+from . import git
+from .display import printable
 from .errors import CodeError
-from .ignore import walk
+from .ignore import Listing
 from .transport import Transport, segment
 
 MIB = 1 << 20
@@ -23,6 +27,8 @@ MAX_CHUNK = 2 * MIB
 # The least size of a chunk that ends with a file. It bounds the length of an index.
 MIN_CHUNK = 64 * 1024
 BLOCK = 512
+# The size of a tar header's fields for a name and a link's target.
+NAME_BYTES = 100
 # The time for one chunk, also on a slow link, in seconds.
 CHUNK_TIME = 130.0
 # How often missing chunks are sent. Another replica may take over, and lack some.
@@ -31,17 +37,28 @@ ROUNDS = 4
 SHOWN_FROM = 8 * MIB
 
 
+class Upload(NamedTuple):
+    digest: str
+    commit: str | None
+
+
 def upload(transport: Transport, namespace: str, directory: Path) -> str:
     """Returns the value for `spec.code`."""
+    return upload_with_commit(transport, namespace, directory).digest
+
+
+def upload_with_commit(transport: Transport, namespace: str, directory: str | os.PathLike[str]) -> Upload:
+    if directory == "":
+        raise ValueError('code is empty: write "." for the current directory')
     try:
-        archive = Archive(directory.expanduser().resolve())
+        archive = Archive(Path(directory).expanduser().resolve())
         sizes = [(_digest(chunk), len(chunk)) for chunk in archive.chunks()]
         index = "tidewater code 1\n" + "".join(f"{digest} {size}\n" for digest, size in sizes)
         path = f"/code/{segment(namespace)}"
         for _ in range(ROUNDS):
             answer = transport.request("POST", path, body=index.encode(), timeout=CHUNK_TIME)
             if not answer.get("missing"):
-                return str(answer["digest"])
+                return Upload(answer["digest"], archive.commit)
             known = dict(sizes)
             _send(transport, path, archive, {digest: known[digest] for digest in answer["missing"]})
     except OSError as error:
@@ -68,12 +85,37 @@ def _digest(content: bytes) -> str:
     return "sha256:" + hashlib.sha256(content).hexdigest()
 
 
+def _header(member: tarfile.TarInfo) -> bytes:
+    """Returns the same bytes as the CLI, so that both get the same digest. `tarfile` fills unused fields otherwise."""
+    name = os.fsencode(member.name)
+    target = os.fsencode(member.linkname)
+    header = b""
+    for extension, text in ((tarfile.GNUTYPE_LONGNAME, name), (tarfile.GNUTYPE_LONGLINK, target)):
+        if len(text) > NAME_BYTES:
+            header += _block(extension, b"././@LongLink", b"", 0o644, len(text) + 1)
+            header += text + bytes(BLOCK - len(text) % BLOCK)
+    return header + _block(member.type, name, target, member.mode, member.size)
+
+
+def _block(kind: bytes, name: bytes, target: bytes, mode: int, size: int) -> bytes:
+    # The owner's fields stay empty, and the time is 0. The checksum counts its own field as spaces.
+    before = struct.pack("100s8s16x12s12s", name, b"%07o" % mode, b"%011o" % size, b"%011o" % 0)
+    after = struct.pack("c100s255s", kind, target, tarfile.GNU_MAGIC)
+    return before + b"%07o\0" % sum(before + b" " * 8 + after) + after
+
+
 class Archive:
     """The archive of a directory, which is never in memory. It has no times or owners."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
-        self.members = [self._describe(entry) for entry in walk(root)]
+        listing = Listing(root)
+        if names := ", ".join(sorted({path.name for path in listing.skipped})):
+            note = f"skipped environments and caches: {names} (`!NAME` in .tidewaterignore uploads one)"
+            print(printable(note), file=sys.stderr)
+        self.members = [self._describe(entry) for entry in listing.entries]
+        has_untracked = any(root / member.name not in listing.tracked for member in self.members if not member.isdir())
+        self.commit = git.commit(root, has_untracked_files=has_untracked) if listing.tracked else None
         size = sum(BLOCK + member.size + -member.size % BLOCK for member in self.members)
         if size + 2 * BLOCK > MAX_BYTES or len(self.members) > MAX_FILES:
             largest = sorted(self.members, key=lambda member: -member.size)[:5]
@@ -122,7 +164,7 @@ class Archive:
         yield from (bytes(pending[start : start + MAX_CHUNK]) for start in range(0, len(pending), MAX_CHUNK))
 
     def _pieces(self, member: tarfile.TarInfo) -> Iterator[bytes]:
-        yield member.tobuf(tarfile.GNU_FORMAT, "utf-8", "surrogateescape")
+        yield _header(member)
         if member.size:
             with open(self.root / member.name, "rb") as file:
                 for start in range(0, member.size, MIB):

@@ -35,3 +35,7 @@ class NotFound(Refused):
 
 class WorkloadFailed(TidewaterError):
     """A workload has failed, or was cancelled."""
+
+
+class DependencyFailed(WorkloadFailed):
+    """A workload can't start, because a stage before it has failed. It stays queued until a rerun of that succeeds."""

@@ -6,9 +6,16 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from .git import is_in_repository, tracked
+
 # Never uploaded, at any depth: the history is large, and the other has secrets.
 LEFT_OUT = (".git", ".env")
-TOKEN = re.compile(r"\\.|(?<![^/])\*\*+(?:/|$)|\[[!^]?\]?(?:\[:\w+:\]|[^\]])*\]|\*+|.", re.DOTALL)
+# The names of directories that tools generate.
+CACHES = {"__pycache__", ".ipynb_checkpoints", ".mypy_cache", ".nox", ".pytest_cache", ".ruff_cache", ".tox"}
+CACHES |= {"node_modules"}
+# The entries by which a virtual environment or a conda environment is known, whatever its name.
+ENVIRONMENT_MARKS = ("pyvenv.cfg", "conda-meta")
+TOKEN = re.compile(r"\\.|\{[^{}]*\}|(?<![^/])\*\*+(?:/|$)|\[[!^]?\]?(?:\[:\w+:\]|[^\]])*\]|\*+|.", re.DOTALL)
 
 CLASSES = {"alnum": "0-9A-Za-z", "alpha": "A-Za-z", "blank": r" \t", "digit": "0-9", "lower": "a-z", "space": r"\s"}
 CLASSES |= {"cntrl": r"\x00-\x1f", "graph": "!-~", "print": " -~", "punct": r"!-/:-@\x5b-`{-~"}
@@ -31,6 +38,10 @@ class Rule:
 def _translate(token: str) -> str:
     if len(token) == 2 and token[0] == "\\":
         return re.escape(token[1])
+    if token.startswith("{") and len(token) > 1:
+        # Git has no alternatives, but the CLI does, and both clients must upload the same files.
+        alternatives = ("".join(map(_translate, TOKEN.findall(text))) for text in token[1:-1].split(",") if text)
+        return f"(?:{'|'.join(alternatives)})"
     if token.startswith("**") and token.endswith("/"):
         return "(?:.*/)?"
     if token.startswith("*"):
@@ -71,14 +82,55 @@ def _rules(file: Path, folder: Path) -> list[Rule]:
     return rules
 
 
+class Listing:
+    """The entries of a resolved directory in a fixed order, each directory before its content."""
+
+    def __init__(self, root: Path) -> None:
+        self.tracked = tracked(root)
+        # The environments and caches whose untracked files are left out.
+        self.skipped: list[Path] = []
+        self._top_rules = _rules(root / ".tidewaterignore", root)
+        git: list[Rule] = []
+        own: list[Rule] = []
+        if is_in_repository(root):
+            for folder in reversed(root.parents):
+                git, own = _enter(folder, git, own)
+        self.entries = list(self._walk(root, git, own, is_ignored=False))
+
+    def _walk(self, folder: Path, git: list[Rule], own: list[Rule], *, is_ignored: bool) -> Iterator[os.DirEntry[str]]:
+        """Yields only the tracked entries of a folder that `is_ignored`."""
+        git, own = _enter(folder, git, own)
+        for entry in sorted(os.scandir(folder), key=lambda entry: os.fsencode(entry.name)):
+            path = Path(entry.path)
+            is_directory = entry.is_dir(follow_symlinks=False)
+            if entry.name in LEFT_OUT or _ignores(own, entry):
+                continue
+            must_be_tracked = is_ignored or bool(_ignores(git + own, entry))
+            if is_directory and not must_be_tracked and self._skips(entry):
+                self.skipped.append(path)
+                must_be_tracked = True
+            if must_be_tracked and path not in self.tracked:
+                continue
+            if is_directory or entry.is_symlink() or entry.is_file():
+                yield entry
+            if is_directory:
+                yield from self._walk(path, git, own, is_ignored=must_be_tracked)
+
+    def _skips(self, directory: os.DirEntry[str]) -> bool:
+        is_environment = any(Path(directory.path, mark).exists() for mark in ENVIRONMENT_MARKS)
+        return (directory.name in CACHES or is_environment) and _ignores(self._top_rules, directory) is None
+
+
 def walk(root: Path) -> Iterator[os.DirEntry[str]]:
-    """Yields the entries of a resolved directory in a fixed order, each directory before its content."""
-    git: list[Rule] = []
-    own: list[Rule] = []
-    if any((folder / ".git").exists() for folder in (root, *root.parents)):
-        for folder in reversed(root.parents):
-            git, own = _enter(folder, git, own)
-    return _walk(root, git, own)
+    """Yields the entries of a `Listing`."""
+    return iter(Listing(root).entries)
+
+
+def _ignores(rules: list[Rule], entry: os.DirEntry[str]) -> bool | None:
+    """Returns the verdict of the last rule that matches, or None without one."""
+    path = _as_bytes(Path(entry.path))
+    is_directory = entry.is_dir(follow_symlinks=False)
+    return next((not rule.is_negated for rule in reversed(rules) if rule.matches(path, is_directory)), None)
 
 
 def _git_directory(folder: Path) -> Path:
@@ -95,18 +147,3 @@ def _enter(folder: Path, git: list[Rule], own: list[Rule]) -> tuple[list[Rule], 
         # The rules of an outer repository end here.
         git = _rules(_git_directory(folder) / "info/exclude", folder)
     return git + _rules(folder / ".gitignore", folder), own + _rules(folder / ".tidewaterignore", folder)
-
-
-def _walk(folder: Path, git: list[Rule], own: list[Rule]) -> Iterator[os.DirEntry[str]]:
-    git, own = _enter(folder, git, own)
-    by_precedence = (git + own)[::-1]
-    for entry in sorted(os.scandir(folder), key=lambda entry: os.fsencode(entry.name)):
-        is_directory = entry.is_dir(follow_symlinks=False)
-        path = _as_bytes(Path(entry.path))
-        rule = next((rule for rule in by_precedence if rule.matches(path, is_directory)), None)
-        if entry.name in LEFT_OUT or (rule and not rule.is_negated):
-            continue
-        if is_directory or entry.is_symlink() or entry.is_file():
-            yield entry
-        if is_directory:
-            yield from _walk(Path(entry.path), git, own)

@@ -24,6 +24,7 @@ class WorkloadSpecArray(TypedDict, total=False):
     indexes: str
     maxFailed: int
     parallelism: int
+    parameters: list[dict[str, str]]
 
 
 class WorkloadSpecBatchGroup(TypedDict, total=False):
@@ -51,6 +52,7 @@ class WorkloadSpecData(TypedDict, total=False):
 
 
 class WorkloadSpecDependsOn(TypedDict, total=False):
+    outcome: Literal["success", "any"]
     workload: str
 
 
@@ -211,6 +213,7 @@ class WorkloadSpec(TypedDict, total=False):
     retries: WorkloadSpecRetries
     schedule: WorkloadSpecSchedule
     secrets: list[WorkloadSpecSecret]
+    setup: str
     spark: WorkloadSpecSpark
     timeLimit: int | float | str
     tokens: list[WorkloadSpecToken]
@@ -242,6 +245,11 @@ class WorkloadStatusAttempt(TypedDict, total=False):
     runningAt: str
     state: str
     stop: WorkloadStatusAttemptStop
+
+
+class WorkloadStatusBlockedBy(TypedDict, total=False):
+    cancelled: bool
+    workload: str
 
 
 class WorkloadStatusCompletions(TypedDict, total=False):
@@ -291,7 +299,9 @@ class WorkloadStatusSize(TypedDict, total=False):
 
 
 class WorkloadStatusTaskOf(TypedDict, total=False):
+    commit: str
     index: int
+    parameters: dict[str, str]
     workload: str
 
 
@@ -313,6 +323,7 @@ class WorkloadStatusTimeline(TypedDict, total=False):
 
 class WorkloadStatus(TypedDict, total=False):
     attempts: list[WorkloadStatusAttempt]
+    blockedBy: WorkloadStatusBlockedBy
     cluster: str
     completions: WorkloadStatusCompletions
     conditions: list[WorkloadStatusCondition]

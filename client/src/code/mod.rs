@@ -1,5 +1,7 @@
 //! Uploads of local code.
 
+mod git;
+mod header;
 mod pack;
 #[cfg(test)]
 mod tests;

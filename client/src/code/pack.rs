@@ -7,16 +7,16 @@
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{FileExt, PermissionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use code_archive::{Chunk, Digest, Index, MAX_BYTES, MAX_CHUNK, MAX_FILES};
-use tar::{Builder, EntryType, Header};
 
 use super::PackError;
+use super::header::{BLOCK, header};
+use super::walk::Listing;
 use super::walk::{Found, largest, walk};
 
-const BLOCK: u64 = 512;
 /// The least size of a chunk that ends with a file. It bounds the length of an index.
 const MIN_CHUNK: usize = 64 * 1024;
 /// Larger files get chunks of their own.
@@ -28,7 +28,10 @@ pub struct Code {
     pub(super) index: Index,
     root: PathBuf,
     layout: Vec<Vec<Piece>>,
-    files: usize,
+    paths: Vec<PathBuf>,
+    skipped: Vec<PathBuf>,
+    commit: Option<String>,
+    git_error: Option<io::Error>,
     outside_links: Vec<PathBuf>,
 }
 
@@ -81,12 +84,13 @@ impl Layout {
 }
 
 impl Code {
-    /// Reads a directory, without `.git`, `.env` and what its `.gitignore` and `.tidewaterignore` files list. It blocks.
+    /// Reads a directory, without `.git`, `.env` and what `.tidewaterignore` lists. Unless git tracks them, files that
+    /// `.gitignore` lists, environments and caches are left out too. It blocks.
     pub fn pack(directory: impl AsRef<Path>) -> Result<Self, PackError> {
         let unreadable = |cause| PackError::Unreadable { path: directory.as_ref().into(), cause };
         let root = fs::canonicalize(&directory).map_err(unreadable)?;
         fs::read_dir(&root).map_err(unreadable)?;
-        let all = walk(&root)?;
+        let Listing { entries: all, skipped, commit, git_error } = walk(&root)?;
         let too_large =
             |bytes| PackError::TooLarge { path: root.clone(), bytes, files: all.len(), largest: largest(&all) };
         let contents: u64 = all.iter().map(|found| found.size().next_multiple_of(BLOCK)).sum();
@@ -114,7 +118,10 @@ impl Code {
         Ok(Self {
             index: Index { chunks: digests(&root, &layout.chunks)? },
             layout: layout.chunks,
-            files: all.iter().filter(|found| !found.metadata.is_dir()).count(),
+            paths: all.iter().filter(|found| !found.metadata.is_dir()).map(|found| found.path.clone()).collect(),
+            skipped,
+            commit,
+            git_error,
             outside_links: links.filter(leaves).map(|found| found.path.clone()).collect(),
             root,
         })
@@ -132,7 +139,27 @@ impl Code {
 
     /// Returns the number of its files and links.
     pub fn files(&self) -> usize {
-        self.files
+        self.paths.len()
+    }
+
+    /// Returns the relative paths of its files and links.
+    pub fn paths(&self) -> &[PathBuf] {
+        &self.paths
+    }
+
+    /// Returns the environments and caches that were left out although no rule lists them.
+    pub fn skipped(&self) -> &[PathBuf] {
+        &self.skipped
+    }
+
+    /// Returns its git commit, which ends with `-dirty` if the files differ from that commit.
+    pub fn commit(&self) -> Option<&str> {
+        self.commit.as_deref()
+    }
+
+    /// Returns the error of git if the directory is in a repository, but its tracked files are unknown.
+    pub fn git_error(&self) -> Option<&io::Error> {
+        self.git_error.as_ref()
     }
 
     /// Returns the symbolic links that lead out of the directory. They stay links, so the job may not find their targets.
@@ -152,21 +179,6 @@ impl Code {
         let latest = paths.max_by_key(|path| fs::metadata(path).and_then(|file| file.modified()).ok());
         Err(PackError::Changed(latest.unwrap_or_default()))
     }
-}
-
-fn header(root: &Path, Found { path, metadata }: &Found) -> io::Result<Vec<u8>> {
-    let mut builder = Builder::new(vec![]);
-    let mut header = Header::new_gnu();
-    header.set_mode(if metadata.permissions().mode() & 0o100 == 0 { 0o644 } else { 0o755 });
-    header.set_size(if metadata.is_file() { metadata.len() } else { 0 });
-    if metadata.is_symlink() {
-        header.set_entry_type(EntryType::Symlink);
-        builder.append_link(&mut header, path, fs::read_link(root.join(path))?)?;
-    } else {
-        header.set_entry_type(if metadata.is_dir() { EntryType::Directory } else { EntryType::Regular });
-        builder.append_data(&mut header, path, io::empty())?;
-    }
-    Ok(std::mem::take(builder.get_mut()))
 }
 
 fn digests(root: &Path, layout: &[Vec<Piece>]) -> Result<Vec<Chunk>, PackError> {

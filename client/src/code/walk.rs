@@ -4,15 +4,32 @@ use std::collections::BTreeMap;
 use std::fs::Metadata;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc;
 
+use ignore::DirEntry;
 use ignore::WalkBuilder;
+use ignore::gitignore::Gitignore;
 
 use super::PackError;
+use super::git;
 
 /// Never uploaded, at any depth: the history is large, and the other has secrets.
 const LEFT_OUT: [&str; 2] = [".git", ".env"];
 /// Has the rules of `.gitignore`, and precedence over it.
 const IGNORE_FILE: &str = ".tidewaterignore";
+/// The names of directories that tools generate.
+const CACHES: [&str; 8] = [
+    "__pycache__",
+    ".ipynb_checkpoints",
+    ".mypy_cache",
+    ".nox",
+    ".pytest_cache",
+    ".ruff_cache",
+    ".tox",
+    "node_modules",
+];
+/// The entries by which a virtual environment or a conda environment is known, whatever its name.
+const ENVIRONMENT_MARKS: [&str; 2] = ["pyvenv.cfg", "conda-meta"];
 /// The number of files, and of directories, that an error names.
 const NAMED: usize = 5;
 
@@ -29,15 +46,68 @@ impl Found {
     }
 }
 
-/// Returns the entries in a fixed order, each directory before its content.
-pub(super) fn walk(root: &Path) -> Result<Vec<Found>, PackError> {
+/// The entries of a directory that are uploaded.
+pub(super) struct Listing {
+    /// The entries in a fixed order, each directory before its content.
+    pub entries: Vec<Found>,
+    /// The environments and caches whose untracked files are left out.
+    pub skipped: Vec<PathBuf>,
+    pub commit: Option<String>,
+    /// The reason why the tracked files of a repository are unknown.
+    pub git_error: Option<io::Error>,
+}
+
+pub(super) fn walk(root: &Path) -> Result<Listing, PackError> {
     let is_in_repository = root.ancestors().any(|folder| folder.join(".git").exists());
-    let mut walk = WalkBuilder::new(root);
-    walk.hidden(false).ignore(false).parents(is_in_repository).require_git(is_in_repository).git_global(false);
-    walk.add_custom_ignore_filename(IGNORE_FILE).sort_by_file_name(Ord::cmp);
-    walk.filter_entry(|entry| LEFT_OUT.iter().all(|name| entry.file_name() != *name));
+    let mut builder = WalkBuilder::new(root);
+    builder.hidden(false).ignore(false).parents(is_in_repository).require_git(is_in_repository).git_global(false);
+    builder.add_custom_ignore_filename(IGNORE_FILE);
+
+    // First come the files that no rule ignores.
+    let (own_rules, _) = Gitignore::new(root.join(IGNORE_FILE));
+    let (skip, skipped) = mpsc::channel();
+    let mut entries = collect(root, builder.clone(), move |entry, path| {
+        let is_skipped = is_generated(entry) && !own_rules.matched(entry.path(), true).is_whitelist();
+        !(is_skipped && skip.send(path.to_owned()).is_ok())
+    })?;
+    let mut listing = Listing { entries: vec![], skipped: skipped.try_iter().collect(), commit: None, git_error: None };
+    listing.skipped.sort();
+
+    // Then come the tracked files, to which only `.tidewaterignore` applies.
+    match is_in_repository.then(|| git::tracked(root)) {
+        Some(Ok(tracked)) if !tracked.is_empty() => {
+            let has_untracked = entries.iter().any(|(path, metadata)| !metadata.is_dir() && !tracked.contains(path));
+            listing.commit = git::commit(root, has_untracked);
+            builder.git_ignore(false).git_exclude(false);
+            entries.extend(collect(root, builder, move |_, path| tracked.contains(path))?);
+        }
+        Some(Err(error)) => listing.git_error = Some(error),
+        _ => {}
+    }
+    listing.entries = entries.into_iter().map(|(path, metadata)| Found { path, metadata }).collect();
+    Ok(listing)
+}
+
+/// Returns true for an environment or a cache. Those are large, and only work on the machine that made them.
+fn is_generated(entry: &DirEntry) -> bool {
+    entry.file_type().is_some_and(|kind| kind.is_dir())
+        && (CACHES.iter().any(|name| entry.file_name() == *name)
+            || ENVIRONMENT_MARKS.iter().any(|mark| entry.path().join(mark).exists()))
+}
+
+/// Returns the entries that the rules of `walk` and `accepts` allow, by their relative paths.
+fn collect(
+    root: &Path,
+    mut walk: WalkBuilder,
+    accepts: impl Fn(&DirEntry, &Path) -> bool + Send + Sync + 'static,
+) -> Result<BTreeMap<PathBuf, Metadata>, PackError> {
+    let top = root.to_owned();
+    walk.filter_entry(move |entry| {
+        LEFT_OUT.iter().all(|name| entry.file_name() != *name)
+            && entry.path().strip_prefix(&top).is_ok_and(|path| accepts(entry, path))
+    });
     let unreadable = |error| PackError::Unreadable { path: root.into(), cause: io::Error::other(error) };
-    let mut all = vec![];
+    let mut all = BTreeMap::new();
     for entry in walk.build() {
         let entry = match entry {
             // Git skips a pattern that it can't read, too.
@@ -46,7 +116,7 @@ pub(super) fn walk(root: &Path) -> Result<Vec<Found>, PackError> {
         };
         let metadata = entry.metadata().map_err(unreadable)?;
         if entry.depth() > 0 && (metadata.is_file() || metadata.is_dir() || metadata.is_symlink()) {
-            all.push(Found { path: entry.path().strip_prefix(root).unwrap_or(entry.path()).into(), metadata });
+            all.insert(entry.path().strip_prefix(root).unwrap_or(entry.path()).into(), metadata);
         }
     }
     Ok(all)

@@ -96,11 +96,13 @@ pub enum Command {
     /// Wait until workloads have ended, or until they run
     Wait(commands::wait_for::Args),
     /// Submit an ended workload again, or rerun the failed tasks of an array
-    Rerun(commands::rerun::Args),
+    Rerun(Box<commands::rerun::Args>),
     /// Queue for resources, open a terminal there, and free them on exit
     Shell(Box<commands::enter::shell::Args>),
     /// Run a command in a running workload
     Exec(commands::enter::exec::Args),
+    /// Reach a running workload with ssh, rsync or an editor
+    Ssh(commands::enter::ssh::Args),
     /// Copy files to or from a running workload
     Cp(commands::enter::copy::Args),
     /// Make ports of a running workload available on this machine
@@ -209,7 +211,7 @@ pub const GROUPS: &[(&str, &[&str])] = &[
             "delete", "forget",
         ],
     ),
-    ("Inside a workload", &["shell", "exec", "cp", "port-forward", "dashboard"]),
+    ("Inside a workload", &["shell", "exec", "ssh", "cp", "port-forward", "dashboard"]),
     ("Arrays", &["tasks"]),
     (
         "The fleet",
@@ -251,7 +253,7 @@ impl Cli {
     /// Parses the command line of this process. Exits for help and version (code 0) and for invalid
     /// usage (code 2).
     pub fn from_command_line() -> Self {
-        let matches = command().get_matches();
+        let matches = command().try_get_matches().unwrap_or_else(|error| crate::flag_tips::improve(error).exit());
         Self::from_arg_matches(&matches).unwrap_or_else(|e| e.exit())
     }
 

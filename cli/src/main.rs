@@ -31,6 +31,7 @@ mod demo;
 mod dev;
 mod exit;
 mod federation;
+mod flag_tips;
 #[cfg(feature = "server")]
 mod guard;
 #[cfg(feature = "server")]

@@ -3,6 +3,7 @@
 use protocol::api::WorkloadObject;
 use protocol::ids::WorkloadName;
 use protocol::workload::IndexSet;
+use tidewater_client::Cancellation;
 use tidewater_client::Reply;
 
 use super::selection::Selection;
@@ -26,6 +27,9 @@ pub struct Args {
     /// Kill it without a grace period; work that it has not saved is lost
     #[arg(long)]
     now: bool,
+    /// Say why; the workload's status and timeline show it
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
     /// Cancel only these tasks of an array, such as 7 or 1,3,10-19
     #[arg(long, value_name = "INDEXES", value_parser = parse_indexes)]
     index: Option<IndexSet>,
@@ -35,14 +39,16 @@ pub struct Args {
 pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
     let client = connect(global, PATIENCE_TO_CHANGE)?;
     let names = args.selection.names(&args.names, &client, global, out, |object| !is_terminal(object)).await?;
-    if let Some(indexes) = &args.index {
-        let cancel = async |name: &WorkloadName| {
-            client.cancel_tasks(&key(name, global), indexes.clone(), args.now).await.map(Some)
-        };
-        return each("workload", &names, out, cancel, |_| "tasks cancelled").await;
-    }
-    let cancel = async |name: &WorkloadName| client.cancel(&key(name, global), args.now).await.map(Some);
-    each("workload", &names, out, cancel, outcome).await
+    let how = Cancellation { indexes: args.index, is_immediate: args.now, reason: args.reason };
+    let cancel = async |name: &WorkloadName| client.cancel_with(&key(name, global), &how).await.map(Some);
+    each(
+        "workload",
+        &names,
+        out,
+        cancel,
+        |reply| if how.indexes.is_some() { "tasks cancelled" } else { outcome(reply) },
+    )
+    .await
 }
 
 /// Returns the result for a workload, which may have ended by itself before.

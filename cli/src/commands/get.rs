@@ -21,6 +21,7 @@ Examples:
   tidewater get train -o yaml       one workload with all fields
   tidewater get train -w            a line for each change
   tidewater get --mine -l team=vision -o name
+  tidewater get --phase failed --sort age -o wide
   tidewater get clusters
   tidewater get nodes eu-west-1     nodes of a cluster, with their GPUs")]
 pub struct Args {
@@ -32,12 +33,21 @@ pub struct Args {
     all_namespaces: bool,
     #[command(flatten)]
     selection: Selection,
+    /// The order of the list: name, or age (the newest last)
+    #[arg(long, value_enum, value_name = "ORDER", default_value_t = Order::Name, hide_possible_values = true, conflicts_with = "watch")]
+    sort: Order,
     /// Print changes as they happen
     #[arg(long, short)]
     watch: bool,
     /// Request long lists in pages of N items; 0 requests them at once
     #[arg(long, value_name = "N", default_value_t = DEFAULT_PAGE_SIZE)]
     chunk_size: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Order {
+    Name,
+    Age,
 }
 
 /// Runs the command.
@@ -48,7 +58,9 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
         None => ("workloads", &[][..]),
     };
     if args.selection.is_given() && !(matches!(kind, "workloads" | "workload") && rest.is_empty()) {
-        return Err(Failure::input("--selector and --mine select among all workloads: leave the names out").into());
+        return Err(
+            Failure::input("--phase, --selector and --mine select among all workloads: leave the names out").into()
+        );
     }
     let names = match kind {
         "clusters" | "cluster" => {
@@ -90,20 +102,26 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
     }
     let client = connect(PATIENCE_TO_READ)?;
     if names.is_empty() {
-        list(&client, scope, &args.selection, out).await
+        list(&client, scope, &args.selection, args.sort, out).await
     } else {
         some(&client, &names, global, out).await
     }
 }
 
 /// Prints each page as it arrives, so that a long list appears immediately and is never held in
-/// memory.
-async fn list(client: &Client, scope: Scope, selection: &Selection, out: &Out) -> anyhow::Result<()> {
+/// memory, unless it has to be sorted.
+async fn list(client: &Client, scope: Scope, selection: &Selection, order: Order, out: &Out) -> anyhow::Result<()> {
     let filter = selection.filter(client).await?;
     let mut pages = client.pages(&scope);
     let (mut widths, mut objects, mut empty) = (table::Widths::default(), StreamedList::new(out), true);
     while let Some(mut page) = progress::with_spinner("waiting for the server", pages.next()).await? {
         page.items.retain(|object| filter.accepts(object));
+        if order == Order::Age {
+            while let Some(next) = progress::with_spinner("waiting for the server", pages.next()).await? {
+                page.items.extend(next.items.into_iter().filter(|object| filter.accepts(object)));
+            }
+            page.items.sort_by(|a, b| a.metadata.creation_timestamp.cmp(&b.metadata.creation_timestamp));
+        }
         empty &= page.items.is_empty();
         match out.for_people() {
             true if page.items.is_empty() => {}

@@ -1,4 +1,5 @@
-//! Workloads that are described on the command line: `submit --gpus 8 -- python train.py`.
+//! Workloads that are described on the command line: `submit --gpus 8 -- python train.py`. With a file, the same flags
+//! override its fields.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +9,13 @@ use protocol::data::DataKey;
 use protocol::ids::{ClusterName, GroupName, Region, WorkloadName, Zone};
 use protocol::pool::PoolPath;
 use protocol::resources::{Cpu, Gpus, Memory, Money, Span};
-use protocol::sku::Sku;
+use protocol::workload::{AwaitedOutcome, SpecChanges};
 use protocol::workload::{
-    BatchSpec, ClusterSpec, DataNeed, Dependency, GroupSpec, HeadSpec, Launcher, OnClusterLoss, PlacementSpec, RaySpec,
-    RegionSpec, RetrySpec, SparkSpec, Spread, VolumeUse, WorkloadSpec, ZoneSpec,
+    BatchSpec, DataNeed, Dependency, GroupSpec, HeadSpec, Launcher, OnClusterLoss, PlacementSpec, RaySpec, SparkSpec,
+    Spread, VolumeUse, WorkloadSpec,
 };
 
+use super::changes::Members;
 use super::submit::name::NameArg;
 use crate::args::Global;
 use crate::exit::Failure;
@@ -21,40 +23,18 @@ use crate::manifest::{Entry, make_absolute};
 
 /// A workload that is described by options.
 #[derive(Debug, clap::Args)]
-#[command(next_help_heading = "Without a file")]
+#[command(next_help_heading = "Resources and placement")]
 pub struct Inline {
     /// The framework: batch (plain processes), torch (batch for torchrun, Lightning and Accelerate), ray
     /// (the command is the driver of the job) or spark (the command is the application's file with its arguments) [default: batch]
     #[arg(long, value_enum, value_name = "FRAMEWORK", hide_possible_values = true)]
     pub(super) framework: Option<FrameworkArg>,
-    /// The number of members: batch processes, Ray workers or Spark executors [default: 1]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
-    count: Option<u32>,
-    /// GPUs per member [default: 0]
-    #[arg(long, value_name = "G")]
-    gpus: Option<Gpus>,
-    /// Accepted GPU models, in order of preference
-    #[arg(long, value_name = "MODEL", requires = "gpus", value_delimiter = ',', value_parser = crate::models::parse)]
-    gpu: Vec<Sku>,
-    /// CPU cores per member [default: 1]
-    #[arg(long, value_name = "CORES")]
-    cpu: Option<Cpu>,
-    /// Memory per member [default: 1Gi]
-    #[arg(long, value_name = "AMOUNT")]
-    memory: Option<Memory>,
-    /// CPU cores of the Ray head or Spark driver [default: 1]
-    #[arg(long, value_name = "CORES")]
-    head_cpu: Option<Cpu>,
-    /// Memory of the Ray head or Spark driver [default: 2Gi]
-    #[arg(long, value_name = "AMOUNT")]
-    head_memory: Option<Memory>,
-    /// The container image; ignored by runtimes without containers
-    #[arg(long)]
-    image: Option<String>,
+    #[command(flatten)]
+    members: Members,
     /// A PersistentVolumeClaim that all members mount. Options follow another colon: ro, shared, subPath=FOLDER
     #[arg(long, value_name = "CLAIM:/PATH")]
     volume: Vec<VolumeUse>,
-    /// The working directory of the command [default: the current one]
+    /// The working directory of the command; with --code, a folder within the code [default: the current one]
     #[arg(long, value_name = "DIR")]
     working_dir: Option<String>,
     /// The resource pool, by name or path, such as research/vision [default: the namespace's]
@@ -106,6 +86,9 @@ pub struct Inline {
     /// Workloads of the same namespace that must succeed first
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     depends_on: Vec<WorkloadName>,
+    /// Workloads of the same namespace that must end first, with any outcome
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    after_any: Vec<WorkloadName>,
     /// Fail the workload if its GPUs are idle for this long, such as 30m
     #[arg(long, value_name = "TIME")]
     idle_timeout: Option<Span>,
@@ -172,52 +155,15 @@ impl From<SpreadArg> for Spread {
 }
 
 impl Inline {
-    /// Returns the workload that the options describe, with a name that the server completes.
-    pub fn workload(self, global: &Global) -> anyhow::Result<Entry> {
-        let name = NameArg::of_command(&self.command);
-        let mut working_dir = self.working_dir.clone();
-        make_absolute(&mut working_dir, &std::env::current_dir()?).map_err(Failure::input)?;
-        let mut spec = WorkloadSpec {
-            pool: self.pool.clone(),
-            priority: self.priority.unwrap_or(0),
-            placement: PlacementSpec {
-                spot: Default::default(),
-                regions: RegionSpec { prefer: self.prefer_region.clone(), require: self.region.clone() },
-                zones: ZoneSpec { prefer: self.prefer_zone.clone(), require: self.zone.clone() },
-                same_cluster_as: self.same_cluster_as.clone(),
-                spread: self.spread.map_or(Spread::None, Spread::from),
-                max_cost_per_hour: self.max_cost_per_hour,
-                pin: self.pin,
-                topology: protocol::workload::TopologySpec {
-                    require: self.within.clone(),
-                    prefer: self.prefer_within.clone(),
-                    segment: self.segment,
-                    ..Default::default()
-                },
-                clusters: ClusterSpec {
-                    require: self.cluster.clone(),
-                    prefer: self.prefer_cluster.clone(),
-                    avoid: self.avoid_cluster.clone(),
-                },
-            },
-            data: self.reads(),
-            retries: RetrySpec { limit: self.retries.unwrap_or(0), ..RetrySpec::default() },
-            working_dir,
-            volumes: self.volume.clone(),
-            depends_on: self.depends_on.iter().cloned().map(|workload| Dependency { workload }).collect(),
-            expected_duration: self.expected_duration,
-            checkpoint_interval: self.checkpoint_interval,
-            idle_timeout: self.idle_timeout,
-            ttl_after_finished: self.ttl_after_finished,
-            on_cluster_loss: self.failover_after.map_or(OnClusterLoss::Wait, |_| OnClusterLoss::Failover),
-            failover_after: self.failover_after,
-            ..WorkloadSpec::default()
-        };
-        self.fill(&mut spec);
-        let problems: Vec<String> = spec.problems().iter().map(ToString::to_string).collect();
-        if !problems.is_empty() {
-            return Err(Failure::Input(problems).into());
+    /// Returns a workload with the command and default resources, and a name that the server completes.
+    pub fn new_workload(&mut self, global: &Global) -> anyhow::Result<Entry> {
+        let mut spec = default_spec(self.framework.take().unwrap_or(FrameworkArg::Batch));
+        if spec.batch.is_some() {
+            // Scripts pass the same flags for every framework.
+            self.members.head_cpu = None;
+            self.members.head_memory = None;
         }
+        make_absolute(&mut spec.working_dir, &std::env::current_dir()?).map_err(Failure::input)?;
         let mut entry = Entry::from(WorkloadObject {
             api_version: API_VERSION.into(),
             kind: "Workload".into(),
@@ -225,77 +171,112 @@ impl Inline {
             spec,
             status: None,
         });
-        name.apply(&mut entry);
+        NameArg::of_command(&self.command).apply(&mut entry);
         Ok(entry)
     }
 
-    fn reads(&self) -> Vec<DataNeed> {
-        let need = |require| move |data: &DataKey| DataNeed { data: data.clone(), require };
-        self.data.iter().map(need(false)).chain(self.require_data.iter().map(need(true))).collect()
+    /// Sets the fields that the flags name, after the code. The caller has to check the result.
+    pub fn apply(&self, spec: &mut WorkloadSpec) -> anyhow::Result<()> {
+        let command = Some(self.command.clone()).filter(|words| !words.is_empty());
+        let changes = SpecChanges { command, ..self.members.changes() };
+        changes.apply(spec).map_err(|error| Failure::input(format!("the flags don't suit the file: {error}")))?;
+        replace(&mut spec.working_dir, &self.working_dir);
+        if self.working_dir.is_some() && spec.code.is_none() {
+            make_absolute(&mut spec.working_dir, &std::env::current_dir()?).map_err(Failure::input)?;
+        }
+        replace(&mut spec.pool, &self.pool);
+        replace(&mut spec.expected_duration, &self.expected_duration);
+        replace(&mut spec.checkpoint_interval, &self.checkpoint_interval);
+        replace(&mut spec.idle_timeout, &self.idle_timeout);
+        replace(&mut spec.ttl_after_finished, &self.ttl_after_finished);
+        spec.priority = self.priority.unwrap_or(spec.priority);
+        spec.retries.limit = self.retries.unwrap_or(spec.retries.limit);
+        if self.failover_after.is_some() {
+            spec.failover_after = self.failover_after;
+            spec.on_cluster_loss = OnClusterLoss::Failover;
+        }
+        self.apply_placement(&mut spec.placement);
+        self.add_inputs(spec);
+        Ok(())
     }
 
-    fn fill(self, spec: &mut WorkloadSpec) {
-        let head =
-            HeadSpec { cpu: self.head_cpu.unwrap_or(Cpu(1000)), memory: self.head_memory.unwrap_or(Memory(2048)) };
-        let members = |name: &str| GroupSpec {
-            name: GroupName::new(name).expect("a constant name is valid"),
-            count: Some(self.count.unwrap_or(1)),
-            min: None,
-            max: None,
-            cpu: self.cpu.unwrap_or(Cpu(1000)),
-            memory: self.memory.unwrap_or(Memory(1024)),
-            gpus: self.gpus.unwrap_or_default(),
-            gpu: self.gpu.clone(),
-        };
-        match self.framework.unwrap_or(FrameworkArg::Batch) {
-            framework @ (FrameworkArg::Batch | FrameworkArg::Torch) => {
-                let launcher = (framework == FrameworkArg::Torch).then_some(Launcher::Torch);
-                let groups = vec![members("workers")];
-                spec.batch = Some(BatchSpec { command: self.command, image: self.image, groups, launcher });
-            }
-            FrameworkArg::Ray => {
-                let (entrypoint, workers) = (shell(&self.command), vec![members("workers")]);
-                spec.ray = Some(Box::new(RaySpec { entrypoint, image: self.image, head, workers, job: None }));
-            }
-            FrameworkArg::Spark => {
-                let executors = members("executors");
-                let mut command = self.command.into_iter();
-                spec.spark = Some(Box::new(SparkSpec {
-                    main: command.next().unwrap_or_default(),
-                    class: None,
-                    arguments: command.collect(),
-                    image: self.image,
-                    conf: BTreeMap::new(),
-                    driver: head,
-                    executors,
-                }));
-            }
+    pub fn names_models(&self) -> bool {
+        self.members.changes().gpu.is_some()
+    }
+
+    fn apply_placement(&self, placement: &mut PlacementSpec) {
+        replace(&mut placement.clusters.require, &self.cluster);
+        replace(&mut placement.clusters.prefer, &self.prefer_cluster);
+        replace(&mut placement.clusters.avoid, &self.avoid_cluster);
+        replace(&mut placement.regions.require, &self.region);
+        replace(&mut placement.regions.prefer, &self.prefer_region);
+        replace(&mut placement.zones.require, &self.zone);
+        replace(&mut placement.zones.prefer, &self.prefer_zone);
+        replace(&mut placement.topology.require, &self.within);
+        replace(&mut placement.topology.prefer, &self.prefer_within);
+        replace(&mut placement.topology.segment, &self.segment);
+        replace(&mut placement.same_cluster_as, &self.same_cluster_as);
+        replace(&mut placement.max_cost_per_hour, &self.max_cost_per_hour);
+        placement.spread = self.spread.map_or(placement.spread, Spread::from);
+        placement.pin |= self.pin;
+    }
+
+    /// Adds to a file's volumes, data and dependencies, because its program still needs its own.
+    fn add_inputs(&self, spec: &mut WorkloadSpec) {
+        spec.volumes.extend(self.volume.iter().cloned());
+        spec.data.retain(|own| !self.data.contains(&own.data) && !self.require_data.contains(&own.data));
+        for (keys, require) in [(&self.data, false), (&self.require_data, true)] {
+            spec.data.extend(keys.iter().map(|data| DataNeed { data: data.clone(), require }));
+        }
+        spec.depends_on
+            .retain(|own| !self.depends_on.contains(&own.workload) && !self.after_any.contains(&own.workload));
+        for (names, outcome) in [(&self.depends_on, AwaitedOutcome::Success), (&self.after_any, AwaitedOutcome::Any)] {
+            spec.depends_on.extend(names.iter().map(|name| Dependency { workload: name.clone(), outcome }));
         }
     }
 }
 
-/// Quotes words for a shell. A single word is taken as a shell command.
-fn shell(words: &[String]) -> String {
-    if let [command] = words {
-        return command.clone();
+/// Replaces a field, unless its flag is absent.
+fn replace<T: Clone + Default + PartialEq>(field: &mut T, flag: &T) {
+    if *flag != T::default() {
+        field.clone_from(flag);
     }
-    let safe = |c: char| c.is_ascii_alphanumeric() || "-_./=:,@%+".contains(c);
-    let quoted = words.iter().map(|word| match !word.is_empty() && word.chars().all(safe) {
-        true => word.clone(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    });
-    quoted.collect::<Vec<_>>().join(" ")
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn arguments_are_shell_quoted() {
-        let quoted = |words: &[&str]| shell(&words.iter().map(|w| (*w).to_owned()).collect::<Vec<_>>());
-        assert_eq!(quoted(&["python", "train.py", "--lr=0.1"]), "python train.py --lr=0.1");
-        assert_eq!(quoted(&["echo", "two words", "it's", ""]), r"echo 'two words' 'it'\''s' ''");
-        assert_eq!(quoted(&["a && b"]), "a && b");
+/// Returns a specification with the default resources, and without a command.
+fn default_spec(framework: FrameworkArg) -> WorkloadSpec {
+    let head = HeadSpec { cpu: Cpu(1000), memory: Memory(2048) };
+    let members = |name: &str| GroupSpec {
+        name: GroupName::new(name).expect("a constant name is valid"),
+        count: Some(1),
+        min: None,
+        max: None,
+        cpu: Cpu(1000),
+        memory: Memory(1024),
+        gpus: Gpus(0),
+        gpu: vec![],
+    };
+    let mut spec = WorkloadSpec::default();
+    match framework {
+        FrameworkArg::Batch | FrameworkArg::Torch => {
+            let launcher = (framework == FrameworkArg::Torch).then_some(Launcher::Torch);
+            spec.batch = Some(BatchSpec { command: vec![], image: None, groups: vec![members("workers")], launcher });
+        }
+        FrameworkArg::Ray => {
+            let workers = vec![members("workers")];
+            spec.ray = Some(Box::new(RaySpec { entrypoint: String::new(), image: None, head, workers, job: None }));
+        }
+        FrameworkArg::Spark => {
+            spec.spark = Some(Box::new(SparkSpec {
+                main: String::new(),
+                class: None,
+                arguments: vec![],
+                image: None,
+                conf: BTreeMap::new(),
+                driver: head,
+                executors: members("executors"),
+            }));
+        }
     }
+    spec
 }

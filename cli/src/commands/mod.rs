@@ -10,6 +10,7 @@ pub mod backup;
 pub mod budgets;
 pub mod cancel;
 pub mod capacity;
+mod changes;
 pub mod cluster;
 pub mod clusters;
 pub mod completions;
@@ -122,6 +123,7 @@ async fn dispatch(command: Command, global: Global, out: Out) -> anyhow::Result<
         Command::Wait(args) => wait_for::run(args, &global, &out).await,
         Command::Shell(args) => Box::pin(enter::shell::run(*args, &global, &out)).await,
         Command::Exec(args) => Box::pin(enter::exec::run(args, &global, &out)).await,
+        Command::Ssh(args) => Box::pin(enter::ssh::run(args, &global, &out)).await,
         Command::Cp(args) => Box::pin(enter::copy::run(args, &global, &out)).await,
         Command::PortForward(args) => Box::pin(enter::port_forward::run(args, &global, &out)).await,
         Command::Dashboard(args) => dashboard::run(args, &global, &out).await,
@@ -131,7 +133,7 @@ async fn dispatch(command: Command, global: Global, out: Out) -> anyhow::Result<
         Command::Delete(args) => delete::run(args, &global, &out).await,
         Command::Forget(args) => forget::run(args, &global, &out).await,
         Command::Tasks(args) => tasks::run(args, &global, &out).await,
-        Command::Rerun(args) => rerun::run(args, &global, &out).await,
+        Command::Rerun(args) => Box::pin(rerun::run(*args, &global, &out)).await,
         Command::Capacity(args) => capacity::run(args, &global, &out).await,
         Command::Usage(args) => usage::run(args, &global, &out).await,
         Command::Budgets => budgets::run(&global, &out).await,

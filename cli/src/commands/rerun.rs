@@ -1,11 +1,16 @@
-//! `tidewater rerun`: submits a copy of an ended workload, or runs the failed tasks of an array again.
+//! `tidewater rerun`: runs an ended workload again, as a copy or in its place, or the failed tasks of an array.
 
 use protocol::api::WorkloadObject;
 use protocol::api::reasons::Grouped;
+use protocol::code::DIGEST_PREFIX;
 use protocol::ids::{WorkloadKey, WorkloadName};
 use protocol::workload::IndexSet;
+use protocol::workload::SpecChanges;
+use tidewater_client::RerunTasks;
 use tidewater_client::{Client, Entry};
 
+use super::changes::{Inputs, Members};
+use super::submit::code;
 use super::submit::name::NameArg;
 use super::tasks::parse_indexes;
 use super::{key, wait};
@@ -18,10 +23,16 @@ use crate::server::{PATIENCE_TO_CHANGE, connect};
 /// Arguments of `tidewater rerun`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-A workload is submitted again under a new name, with the same specification, labels and code. The old record and its log stay.
+A workload is submitted again under a new name, with the same specification, labels and code, except for what the flags change. With \
+--replace, the rerun takes the name of the failed workload, so the workloads that depend on it can start. The old record and its log \
+stay, as NAME-run1.
 
-In an array, each failed task starts with all its retries, and replaces the record and log of its previous run. Tasks that have \
-succeeded never run again, unless --name asks for a copy of the whole array.")]
+In an array, each failed task runs again in place, with all its retries. The flags change only these tasks. Tasks that have succeeded \
+never run again, unless --name asks for a copy of the whole array.
+
+Examples:
+  tidewater rerun prep --replace --code . --follow
+  tidewater rerun sweep --index 7 --env LR=0.001 --memory 64Gi")]
 pub struct Args {
     /// The workload
     #[arg(value_name = "NAME")]
@@ -29,6 +40,9 @@ pub struct Args {
     /// The name of the copy [default: the old one with five letters added]
     #[arg(long, value_name = "NAME", conflicts_with = "index")]
     name: Option<NameArg>,
+    /// Take the name of the failed or cancelled workload, and with it the workloads that depend on it
+    #[arg(long, conflicts_with = "name")]
+    replace: bool,
     /// Rerun the failed and cancelled tasks among these, such as 7 or 1,3,10-19 [default: all failed tasks, and those that
     /// --max-failed kept from starting]
     #[arg(long, value_name = "INDEXES", value_parser = parse_indexes)]
@@ -39,25 +53,55 @@ pub struct Args {
     /// Print its log until it has ended; the exit code is as with --wait
     #[arg(long)]
     follow: bool,
+    #[command(flatten, next_help_heading = "Changes")]
+    inputs: Inputs,
+    #[command(flatten)]
+    members: Members,
+    /// Another program with its arguments
+    #[arg(last = true, value_name = "COMMAND")]
+    command: Vec<String>,
+}
+
+impl Args {
+    /// Returns the changes that the flags ask for, and uploads their code.
+    async fn changes(&self, client: &Client, key: &WorkloadKey, out: &Out) -> anyhow::Result<SpecChanges> {
+        let mut changes = self.inputs.changes()?.after(self.members.changes());
+        changes.command = Some(self.command.clone()).filter(|words| !words.is_empty());
+        if let Some(path) = changes.code.take_if(|code| !code.starts_with(DIGEST_PREFIX)) {
+            let packed = code::pack(path, out).await?;
+            code::send(Some(client), &key.namespace, &packed, out).await?;
+            changes.code = Some(packed.digest());
+            changes.commit = packed.commit().map(str::to_owned);
+        }
+        Ok(changes)
+    }
 }
 
 /// Runs the command.
-pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
+pub async fn run(mut args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
     let client = connect(global, PATIENCE_TO_CHANGE)?;
     let mut key = key(&args.workload, global);
     let old = progress::with_spinner("waiting for the server", client.get(&key)).await?;
-    let has_tasks = old.spec.array.is_some() || tasks_of(&old).is_some();
+    let changes = args.changes(&client, &key, out).await?;
+    args.replace |= args.name.take_if(|name| *name == NameArg::Exact(key.name.clone())).is_some();
+    let has_tasks = old.spec.array.is_some() || (tasks_of(&old).is_some() && !args.replace);
     let mut since = None;
     if args.index.is_some() || (has_tasks && args.name.is_none()) {
-        rerun_tasks(&client, &key, args.index, out).await?;
+        rerun_tasks(&client, &key, args.index, changes, out).await?;
     } else {
-        let mut copy = copy(old, args.name)?;
-        copy.assign_uid();
+        let may_block_others = phase_of(&old) != "Succeeded" && !args.replace && args.name.is_none();
+        let copy = copy(old, args.name, &changes)?;
         since = wait::version_before(&client, std::slice::from_ref(&copy)).await?;
-        let submitted = progress::with_spinner("waiting for the server", client.submit(&copy)).await?;
+        let submission =
+            async { if args.replace { client.replace(&key, changes).await } else { client.submit(&copy).await } };
+        let submitted = progress::with_spinner("waiting for the server", Box::pin(submission)).await?;
         key = submitted.key();
         submitted.warnings.iter().for_each(|warning| out.warn(&format!("{}: {warning}", key.name)));
-        out.object(&submitted.workload, || format!("workload/{} created\n", key.name))?;
+        let outcome = if args.replace { "runs again" } else { "created" };
+        out.object(&submitted.workload, || format!("workload/{} {outcome}\n", key.name))?;
+        if may_block_others {
+            out.note(&format!("This copy starts nothing that depends on {}: --replace does.", args.workload));
+        }
     }
     if args.wait || args.follow {
         wait::until_ended(&client, &[key], since.as_deref(), args.follow, out).await?;
@@ -65,8 +109,16 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn rerun_tasks(client: &Client, key: &WorkloadKey, indexes: Option<IndexSet>, out: &Out) -> anyhow::Result<()> {
-    let result = progress::with_spinner("waiting for the server", client.rerun(key, indexes)).await?;
+async fn rerun_tasks(
+    client: &Client,
+    key: &WorkloadKey,
+    indexes: Option<IndexSet>,
+    changes: SpecChanges,
+    out: &Out,
+) -> anyhow::Result<()> {
+    let rerun = client.rerun_with(key, indexes, changes);
+    let RerunTasks { result, warnings } = progress::with_spinner("waiting for the server", rerun).await?;
+    warnings.iter().for_each(|warning| out.warn(&format!("{}: {warning}", key.name)));
     if out.format == Format::Name {
         return out.print(&format!("{}\n", key.name));
     }
@@ -74,7 +126,7 @@ async fn rerun_tasks(client: &Client, key: &WorkloadKey, indexes: Option<IndexSe
     out.object(&result, || format!("workload/{} reruns {} {noun}\n", key.name, Grouped(result.tasks.into())))
 }
 
-fn copy(old: WorkloadObject, name: Option<NameArg>) -> Result<Entry, Failure> {
+fn copy(old: WorkloadObject, name: Option<NameArg>, changes: &SpecChanges) -> Result<Entry, Failure> {
     if !is_terminal(&old) {
         let (name, phase) = (&old.metadata.name, phase_of(&old));
         return Err(Failure::Workload(format!(
@@ -85,5 +137,8 @@ fn copy(old: WorkloadObject, name: Option<NameArg>) -> Result<Entry, Failure> {
     if let Some(name) = name {
         name.apply(&mut entry);
     }
+    changes.apply(&mut entry.workload.spec).map_err(|error| Failure::input(error.to_string()))?;
+    entry.workload.metadata.note_commit(changes);
+    entry.assign_uid();
     Ok(entry)
 }

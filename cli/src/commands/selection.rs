@@ -1,11 +1,13 @@
-//! The options that select workloads by their labels and their submitter.
+//! The options that select workloads by their labels, their submitter and their phase.
 
 use protocol::api::WorkloadObject;
 use protocol::ids::WorkloadName;
+use protocol::lifecycle::Phase;
 use protocol::selector::{self, LABEL_SYNTAX, Test};
 use tidewater_client::{Client, Scope};
 
 use crate::args::Global;
+use crate::render::workload::listed_phase;
 use crate::render::{Out, progress};
 
 /// Options that select workloads.
@@ -17,6 +19,16 @@ pub struct Selection {
     /// Select the workloads that you have submitted
     #[arg(long)]
     mine: bool,
+    /// Select by phase, such as running or failed,cancelled
+    #[arg(long, value_name = "PHASE", value_delimiter = ',', value_parser = phase)]
+    phase: Vec<String>,
+}
+
+/// Returns the name of a phase as lists spell it.
+fn phase(text: &str) -> Result<String, String> {
+    let names = Vec::from_iter(Phase::ALL.iter().map(Phase::to_string).chain(["Held".into(), "Scheduled".into()]));
+    let found = names.iter().find(|name| name.eq_ignore_ascii_case(text));
+    found.cloned().ok_or_else(|| format!("write one of {}", names.join(", ").to_lowercase()))
 }
 
 #[derive(Debug, Clone, Default)]
@@ -33,19 +45,21 @@ impl Labels {
 pub struct Filter {
     labels: Labels,
     submitter: Option<String>,
+    phases: Vec<String>,
 }
 
 impl Filter {
     pub fn accepts(&self, object: &WorkloadObject) -> bool {
         let submitter = object.status.as_ref().and_then(|status| status.submitted_by.as_ref());
         self.submitter.as_ref().is_none_or(|user| submitter == Some(user))
+            && (self.phases.is_empty() || self.phases.iter().any(|phase| phase == listed_phase(object)))
             && self.labels.0.iter().all(|(key, test)| test.accepts(object.metadata.labels.get(key).map(String::as_str)))
     }
 }
 
 impl Selection {
     pub fn is_given(&self) -> bool {
-        self.mine || self.selector.is_some()
+        self.mine || self.selector.is_some() || !self.phase.is_empty()
     }
 
     pub async fn filter(&self, client: &Client) -> anyhow::Result<Filter> {
@@ -57,7 +71,7 @@ impl Selection {
             })?;
             submitter = Some(user.submitter.clone().unwrap_or_else(|| user.user.clone()));
         }
-        Ok(Filter { labels: self.selector.clone().unwrap_or_default(), submitter })
+        Ok(Filter { labels: self.selector.clone().unwrap_or_default(), submitter, phases: self.phase.clone() })
     }
 
     /// Returns the given names, or else those of the selected workloads in the namespace that meet a condition.

@@ -6,19 +6,20 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use indicatif::MultiProgress;
 use protocol::api::WorkloadObject;
 use protocol::ids::WorkloadKey;
 use protocol::workload::Controls;
+use tidewater_client::ClientError;
 use tidewater_client::{Change, Client, Scope, default_namespace};
 use tokio::sync::Notify;
 
 use super::follow::{FirstAttempt, LogOptions, Sequel, TaskLogs, named_lines};
 use crate::exit::Failure;
 use crate::manifest::Entry;
+use crate::render::Out;
 use crate::render::log_text::LogFilter;
-use crate::render::workload::{is_terminal, phase_of, tasks_of};
-use crate::render::{Out, progress};
+use crate::render::status_lines::StatusLines;
+use crate::render::workload::{is_terminal, phase_of};
 
 /// How long logs may continue after their workloads have ended.
 const LOG_GRACE: Duration = Duration::from_secs(10);
@@ -108,7 +109,7 @@ pub async fn until_running(client: &Client, key: &WorkloadKey, out: &Out) -> any
     let object = client.wait_until(key, runs).await;
     lines.clear();
     match object? {
-        object if is_terminal(&object) => Ok(result_of(&object).map_err(Failure::Workload)?),
+        object if is_terminal(&object) => Ok(result_of(client, &object).await.map_err(Failure::Workload)?),
         _ => Ok(()),
     }
 }
@@ -143,10 +144,14 @@ async fn results(
         }
         let end = match &change {
             // Its record has expired.
-            Change::Deleted(object) if matches!(phase_of(object), "Succeeded" | "Failed") => Some(result_of(object)),
+            Change::Deleted(object) if matches!(phase_of(object), "Succeeded" | "Failed") => {
+                Some(result_of(client, object).await)
+            }
             Change::Deleted(_) => Some(Err(format!("{} was deleted", key.name))),
-            Change::Updated(object) if is_terminal(object) => Some(result_of(object)),
-            Change::Updated(_) => None,
+            Change::Updated(object) if is_terminal(object) => Some(result_of(client, object).await),
+            Change::Updated(object) => Box::pin(client.check_not_blocked(&key, object)).await.err().map(|blocked| {
+                Err(format!("{blocked}. It stays queued, and `tidewater why {}` says how to go on", key.name))
+            }),
         };
         lines.show(&key, object, out);
         if let Some(end) = end {
@@ -156,14 +161,14 @@ async fn results(
     Ok(results)
 }
 
-fn result_of(object: &WorkloadObject) -> Result<(), String> {
+async fn result_of(client: &Client, object: &WorkloadObject) -> Result<(), String> {
     let phase = phase_of(object);
     if phase == "Succeeded" {
         return Ok(());
     }
-    let message = object.status.as_ref().map(|s| s.message.as_str()).filter(|m| !m.is_empty());
-    let message = message.map(|m| format!(": {m}")).unwrap_or_default();
-    Err(format!("{} {}{message}", object.metadata.name, phase.to_lowercase()))
+    let cause = Box::pin(client.cause_of_end(&key_of(object), object)).await;
+    let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
+    Err(format!("{} {}{cause}", object.metadata.name, phase.to_lowercase()))
 }
 
 /// Prints the log of a workload above the status lines. If it can't be read, a warning is printed
@@ -180,7 +185,7 @@ async fn show_logs(
     let mut named = named_lines(prefixed.then_some(&key.name));
     let mut write = |bytes: &[u8]| {
         activity.set(1);
-        lines.above(|| out.bytes(&named.pass(&filter.pass(bytes))))
+        lines.write(&named.pass(&filter.pass(bytes)), out)
     };
     let options = LogOptions { from: FirstAttempt::First, worker: None, follow: true, window: Default::default() };
     let shown = match options.read(client, key, &mut write).await {
@@ -189,65 +194,14 @@ async fn show_logs(
         }
         other => other.map(drop),
     };
-    lines.above(|| out.bytes(&named.end_line()))?;
+    lines.write(&named.end_line(), out)?;
     match shown {
+        // The result of the wait says so.
+        Err(e) if matches!(e.downcast_ref(), Some(ClientError::Blocked { .. })) => Ok(()),
         Err(e) if !matches!(e.downcast_ref(), Some(Failure::ReaderGone)) => lines.above(|| {
             out.warn(&format!("{}: its log can't be followed: {e:#}", key.name));
             Ok(())
         }),
         shown => shown,
-    }
-}
-
-/// The status lines of all workloads.
-struct StatusLines {
-    all: MultiProgress,
-    bars: BTreeMap<WorkloadKey, indicatif::ProgressBar>,
-    reported: std::cell::RefCell<BTreeMap<WorkloadKey, String>>,
-    /// If set, the line with the result is stored here instead of printed.
-    held_back: Option<Cell<Option<String>>>,
-}
-
-impl StatusLines {
-    fn new(keys: &[WorkloadKey]) -> Self {
-        let all = MultiProgress::new();
-        let bar = |key: &WorkloadKey| all.add(progress::spinner(format!("{}: accepted", key.name)));
-        let bars = keys.iter().map(|key| (key.clone(), bar(key))).collect();
-        Self { all, bars, reported: Default::default(), held_back: None }
-    }
-
-    /// Updates the status line of a workload. Its end is also printed as a permanent line, and so
-    /// is each new phase if status lines are hidden.
-    fn show(&self, key: &WorkloadKey, object: &WorkloadObject, out: &Out) {
-        let phase = phase_of(object);
-        let message = object.status.as_ref().map(|s| s.message.as_str()).filter(|m| !m.is_empty());
-        let line = format!("{}: {phase}{}", key.name, message.map(|m| format!(": {m}")).unwrap_or_default());
-        if let Some(bar) = self.bars.get(key) {
-            bar.set_message(line.clone());
-            if is_terminal(object) {
-                bar.finish_and_clear();
-            }
-        }
-        // An array may be queued again after each task, so it is reported in tenths instead.
-        let tenths =
-            tasks_of(object).map(|tasks| 10 * u64::from(tasks.queued + tasks.running) / u64::from(tasks.total.max(1)));
-        let stage = tenths.map_or_else(|| phase.to_owned(), |tenths| tenths.to_string());
-        let is_new = self.reported.borrow_mut().insert(key.clone(), stage.clone()) != Some(stage);
-        if let Some(held_back) = self.held_back.as_ref().filter(|_| is_terminal(object)) {
-            held_back.set(Some(line));
-        } else if is_terminal(object) || (self.all.is_hidden() && is_new) {
-            self.all.suspend(|| out.note(&line));
-        }
-    }
-
-    /// Writes to stdout without disturbing the status lines.
-    fn above(&self, write: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
-        self.all.suspend(write)
-    }
-
-    fn clear(&self) {
-        self.bars.values().for_each(indicatif::ProgressBar::finish_and_clear);
-        // It does not matter if the terminal can't be cleared.
-        let _ = self.all.clear();
     }
 }

@@ -1,5 +1,6 @@
 //! `tidewater wait`: waits for workloads that were submitted earlier.
 
+use protocol::api::{REPLACED_ANNOTATION, WorkloadObject};
 use protocol::ids::{WorkloadKey, WorkloadName};
 
 use super::selection::Selection;
@@ -12,7 +13,7 @@ use crate::server::{PATIENCE_TO_CHANGE, connect};
 /// Arguments of `tidewater wait`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "The exit code is 0 only if all workloads have succeeded, or with `--for running`, if none has failed."
+    after_help = "The exit code is 0 only if all workloads have succeeded, or with `--for running`, if none has failed. A workload whose dependency has failed stays queued, and counts as failed here."
 )]
 pub struct Args {
     /// Workloads to wait for
@@ -34,8 +35,11 @@ enum Goal {
 /// Runs the command.
 pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
     let client = connect(global, PATIENCE_TO_CHANGE)?;
-    let names =
-        args.selection.names(&args.names, &client, global, out, |object| object.spec.schedule.is_none()).await?;
+    // A run that was replaced still has the labels of its pipeline, but no longer decides its result.
+    let counts = |object: &WorkloadObject| {
+        object.spec.schedule.is_none() && !object.metadata.annotations.contains_key(REPLACED_ANNOTATION)
+    };
+    let names = args.selection.names(&args.names, &client, global, out, counts).await?;
     if names.is_empty() {
         return Err(Failure::NotFound("there is nothing to wait for".into()).into());
     }

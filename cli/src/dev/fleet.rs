@@ -103,6 +103,22 @@ fn all_frameworks() -> Vec<Framework> {
     Framework::ALL.into()
 }
 
+/// Says what to write where the parser names Rust's types, or stumbles over a character that looks like another.
+fn explain_toml(text: &str, error: &toml::de::Error) -> anyhow::Error {
+    let start = error.span().and_then(|span| text.get(..span.start)?.rfind('\n')).map_or(0, |end| end + 1);
+    let line = text[start..].split(['\n', '#']).next().unwrap_or_default();
+    let mut message = error.to_string().trim_end().to_owned();
+    for integer in ["u8", "u16", "u32", "u64", "usize"] {
+        message = message.replace(&format!("expected {integer}"), "expected a whole number, 0 or more, without quotes");
+    }
+    if let Some(letter) = line.chars().find(|letter| !letter.is_ascii() && !letter.is_alphanumeric()) {
+        let code = u32::from(letter);
+        message +=
+            &format!("\nThe line has the character U+{code:04X}: type it again with plain spaces, quotes and dashes");
+    }
+    anyhow::Error::msg(message)
+}
+
 impl Fleet {
     /// Reads a fleet file, or returns the built-in fleet. All errors count as invalid input.
     pub fn load(file: Option<&Path>) -> Result<Self, Failure> {
@@ -111,13 +127,15 @@ impl Fleet {
 
     fn read(file: Option<&Path>) -> anyhow::Result<Self> {
         let Some(path) = file else { return Self::parse(BUILT_IN).context("the built-in fleet") };
-        let text = std::fs::read_to_string(path).with_context(|| format!("can't read {}", path.display()))?;
+        let bytes = std::fs::read(path).with_context(|| format!("can't read {}", path.display()))?;
+        let text = protocol::text::decode(bytes)
+            .map_err(|error| anyhow::anyhow!("{}:{}: {error}", path.display(), error.line))?;
         Self::parse(&text).with_context(|| path.display().to_string())
     }
 
     /// Parses and checks the text of a fleet file.
     pub fn parse(text: &str) -> anyhow::Result<Self> {
-        let mut fleet: Fleet = toml::from_str(text)?;
+        let mut fleet: Fleet = toml::from_str(text).map_err(|error| explain_toml(text, &error))?;
         for cluster in &mut fleet.clusters {
             cluster.levels.clone_from(&fleet.topology);
             cluster.autoscaling.clone_from(&fleet.autoscaling);

@@ -137,6 +137,11 @@ fn runtime(written: &Object<'_>) -> Result<RuntimeObject, Vec<Problem>> {
 }
 
 fn object<T: ConfigObject>(written: &Object<'_>) -> Result<T, Vec<Problem>> {
+    // All objects share the type of their metadata, whose own error speaks of a workload.
+    if let Some(Err(error)) = written.text("metadata.name").map(WorkloadName::new) {
+        let problem = BadName { kind: T::KIND, ..error }.to_string();
+        return Err(written.locate([SpecError { field: "metadata.name".into(), problem }]));
+    }
     let mut object: T = written.parse()?;
     let mut errors = object.problems();
     if object.metadata().namespace.is_some() {

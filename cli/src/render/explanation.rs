@@ -1,34 +1,32 @@
 //! The output of `tidewater why`. For a queued workload it shows the obstacles in each cluster and
 //! what would help, for a placed one the decision with the reason for each rank.
 
-use protocol::api::reasons::{Avoided, Candidate, Decision, Grouped, Obstacle, WaitCause, Waiting};
-use protocol::lifecycle::Phase;
+use protocol::api::reasons::Outline;
+use protocol::api::reasons::{Avoided, Candidate, Decision, Grouped, Obstacle, Waiting};
 use tidewater_client::WorkloadExplanation;
 
 use super::table::{Table, Tone, cell, known};
-use super::{Out, age, obstacle};
+use super::{Out, obstacle};
 
 /// Formats an explanation.
 pub fn text(name: &str, why: &WorkloadExplanation, out: &Out) -> String {
     // A newer server may send an explanation that this version does not know.
     let Some(explanation) = &why.explanation else { return format!("{}\n", why.text.trim_end()) };
-    let (name, phase, summary) = (out.heading(name), explanation.phase, &explanation.summary);
+    let name = out.heading(name);
+    let Outline { headline, details } = explanation.outline();
     // Summaries of queued workloads and of schedules begin with their state; those of older servers don't.
-    let mut text = match summary.starts_with("queued") || summary.starts_with("scheduled") {
-        true => format!("{name} is {summary}\n"),
-        false => format!("{name} is {phase:?}: {summary}\n"),
+    let mut text = if headline.starts_with("queued") || headline.starts_with("scheduled") {
+        format!("{name} is {headline}\n")
+    } else {
+        format!("{name} is {:?}: {headline}\n", explanation.phase)
     };
+    for (heading, items) in [("What you can do:", &explanation.cures), ("Details:", &details)] {
+        if !items.is_empty() {
+            text.push_str(&format!("\n{}\n  - {}\n", out.heading(heading), items.join("\n  - ")));
+        }
+    }
     if let Some(waiting) = &explanation.waiting {
         text.push_str(&waiting_text(waiting, out));
-    }
-    if !explanation.cures.is_empty() {
-        let what = if explanation.phase == Phase::Queued || explanation.waiting.is_some() {
-            "What would let it start:"
-        } else {
-            "What would resolve it:"
-        };
-        text.push_str(&format!("\n{}\n", out.heading(what)));
-        explanation.cures.iter().for_each(|cure| text.push_str(&format!("  - {cure}\n")));
     }
     if let Some(decision) = &explanation.decision {
         text.push_str(&decision_text(decision, out));
@@ -41,35 +39,15 @@ fn waiting_text(waiting: &Waiting, out: &Out) -> String {
         if waiting.pool == *protocol::pool::DEFAULT { String::new() } else { format!(" of pool {}", waiting.pool) };
     let position = Grouped(waiting.place);
     let length = Grouped(waiting.of);
-    let cause = cause(&waiting.cause);
     let tasks = waiting.tasks_ahead.map(|tasks| format!("\nTasks of arrays ahead of it: {}", Grouped(tasks)));
     let tasks = tasks.unwrap_or_default();
-    let mut text = format!("\nPosition in the queue{pool}: {position} of {length}{tasks}\nMain reason: {cause}\n");
+    let mut text = format!("\nPosition in the queue{pool}: {position} of {length}{tasks}\n");
     let blocked: Vec<&Candidate> = waiting.candidates.iter().collect();
     if !blocked.is_empty() {
         text.push_str(&format!("\n{}\n", out.heading("Clusters:")));
         text.push_str(&obstacles(&blocked).indented(out));
     }
     text
-}
-
-fn cause(cause: &WaitCause) -> String {
-    match cause {
-        WaitCause::NoClusters => "no cluster has joined the federation".to_owned(),
-        WaitCause::Impossible => "no cluster could ever run it, even when empty".to_owned(),
-        WaitCause::Backoff { until } => format!("it failed and will be retried {}", age::until(*until)),
-        other @ (WaitCause::Dependencies { .. }
-        | WaitCause::Companion { .. }
-        | WaitCause::Held
-        | WaitCause::OverBudget { .. }
-        | WaitCause::InDoubt { .. }
-        | WaitCause::UnknownData { .. }
-        | WaitCause::NoTokens) => other.to_string(),
-        WaitCause::NoRoom => "no cluster has enough free capacity for the whole gang".to_owned(),
-        WaitCause::BehindOthers { ahead, first } => format!("{ahead} ahead of it in the queue, {first} first"),
-        WaitCause::BeingPlaced => "it has been placed and is being bound".to_owned(),
-        WaitCause::Quota(short) => short.to_string(),
-    }
 }
 
 /// Returns a table of clusters with their obstacles. The figures count members of the gang: how
@@ -102,15 +80,7 @@ fn obstacles(candidates: &[&Candidate]) -> Table {
 }
 
 fn decision_text(decision: &Decision, out: &Out) -> String {
-    let mut text = format!(
-        "\n{}\n",
-        out.heading(&format!(
-            "Decision (on capacity frame {}, {} old, by engine {}):",
-            decision.sequence,
-            age::span_ms(decision.age_ms),
-            decision.engine
-        ))
-    );
+    let mut text = format!("\n{}\n", out.heading("Choice of the cluster:"));
     let mut headers = vec!["#RANK", "CLUSTER", "WHY"];
     headers.extend(out.wide().then_some("SCORE (LOWER IS BETTER, FIRST TERM COUNTS MOST)"));
     let mut table = Table::new(&headers);

@@ -15,6 +15,7 @@ pub mod pools;
 pub mod progress;
 pub mod restored;
 pub mod schedule;
+pub mod status_lines;
 pub mod streamed;
 pub mod table;
 pub mod tasks;

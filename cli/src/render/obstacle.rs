@@ -51,7 +51,9 @@ pub fn sentence(obstacle: &Obstacle) -> String {
             let accepted = named(accepted);
             format!("has none of the models that {group} accepts: {accepted}")
         }
-        Obstacle::TooSmall { domains: Some(_), .. } => obstacle.to_string(),
+        Obstacle::TooSmall { domains: Some(_), .. } | Obstacle::TooSmall { holds: 0, excluded: None, .. } => {
+            obstacle.to_string()
+        }
         Obstacle::NoRoom { needs, fits, excluded, domains: Some(domains), .. } => {
             format!("{}{}", domains.text(*needs, *fits), after(excluded))
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use protocol::pool::Quota;
 use protocol::pool::objects::{OwnershipObject, PoolObject, PoolPart};
 use protocol::pool::{Lending, Resource};
 
@@ -125,16 +126,20 @@ fn row(name: String, pool: &PoolObject, resource: &Resource, fleet: u64, first: 
     let held_tone = if held > entitled { Tone::Pending } else { Tone::Plain };
     let count = |n: u64| known(first.then_some(n));
     let text = |text: &str| cell(if text.is_empty() { "0" } else { text });
+    // The row of all GPUs also stands for the quotas of single models.
+    let with_models =
+        |field: fn(&Quota) -> Option<u64>| pool.spec.describe_gpus(field).filter(|_| *resource == Resource::Gpu);
+    let reserved = with_models(|quota| Some(quota.reservation).filter(|amount| *amount > 0));
     vec![
         cell(name),
         cell(resource),
         cell(bar(held, idle, entitled, fleet)),
-        cell(format!("{}{fixed}", text(&part.reservation).0)),
+        cell(format!("{}{fixed}", text(reserved.as_ref().unwrap_or(&part.reservation)).0)),
         text(&part.entitlement),
         (text(&part.allocated).0, held_tone),
         known(part.idle.as_deref()),
         text(&part.pending),
-        known(part.limit.as_deref()),
+        known(with_models(|quota| quota.limit).or(part.limit.clone())),
         cell(part.share.max(1)),
         count(status.queued),
         count(status.running),

@@ -7,6 +7,8 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 /// The time after which a spinner appears.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// The time between two updates of an indicator.
+pub const TICK: Duration = Duration::from_millis(120);
 
 /// Returns a spinner with a message. It is hidden if stderr is not a terminal.
 pub fn spinner(message: impl Into<std::borrow::Cow<'static, str>>) -> ProgressBar {
@@ -16,7 +18,7 @@ pub fn spinner(message: impl Into<std::borrow::Cow<'static, str>>) -> ProgressBa
         ProgressStyle::with_template("{spinner} {wide_msg} {elapsed:>4}").expect("a constant template is valid");
     bar.set_style(style);
     bar.set_message(message);
-    bar.enable_steady_tick(Duration::from_millis(120));
+    bar.enable_steady_tick(TICK);
     bar
 }
 
@@ -26,7 +28,7 @@ pub fn bar(steps: u64) -> ProgressBar {
     let style = ProgressStyle::with_template("{bar:24} {pos}/{len} {wide_msg} {elapsed:>4}")
         .expect("a constant template is valid");
     bar.set_style(style);
-    bar.enable_steady_tick(Duration::from_millis(120));
+    bar.enable_steady_tick(TICK);
     bar
 }
 

@@ -13,6 +13,8 @@ const MAX_RANGES: usize = 16;
 pub fn table(tasks: &[TaskSummary], out: &Out) -> Table {
     let mut columns = vec!["#INDEX", "STATE", "CLUSTER", "#ATTEMPTS", "#EXIT CODE"];
     columns.extend(out.wide().then_some("NAME"));
+    let has_parameters = tasks.iter().any(|task| !task.parameters.is_empty());
+    columns.extend(has_parameters.then_some("PARAMETERS"));
     columns.push("MESSAGE");
     let mut table = Table::new(&columns);
     for task in tasks {
@@ -24,6 +26,8 @@ pub fn table(tasks: &[TaskSummary], out: &Out) -> Table {
             known(task.exit_code),
         ];
         row.extend(out.wide().then(|| known(task.name.as_ref())));
+        let parameters = task.parameters.iter().map(|(name, value)| format!("{name}={value}"));
+        row.extend(has_parameters.then(|| cell(Vec::from_iter(parameters).join(" "))));
         row.push(cell(&task.message));
         table.row(row);
     }

@@ -1,8 +1,10 @@
 //! Workloads as tables, and the details of one.
 
 use protocol::api::{AttemptStatus, TasksStatus, WorkloadObject, WorkloadStatus};
+use protocol::failure;
 use protocol::resources::{Cpu, Gpus, Memory};
 use protocol::workload::RAY_WITH_TOKENS;
+use std::time::SystemTime;
 
 use super::table::{Table, Tone, Widths, cell, known, phase};
 use super::{Out, age, schedule, tasks};
@@ -30,8 +32,11 @@ pub fn columns(wide: bool, namespaces: bool) -> Vec<&'static str> {
     let mut columns = if namespaces { vec!["NAMESPACE"] } else { vec![] };
     columns.extend(["NAME", "PHASE", "FRAMEWORK", "#GPUS", "CLUSTER", "#ATTEMPTS", "#AGE"]);
     if wide {
-        columns.extend(["#CPU", "#MEMORY", "REGION", "POOL", "#PLACE", "#PRIORITY", "MESSAGE"]);
+        columns.extend(["#CPU", "#MEMORY", "REGION", "POOL", "#PLACE", "#PRIORITY"]);
     }
+    // New columns come last, so that scripts find the others in their places.
+    columns.extend(["#RUNTIME", "USER"]);
+    columns.extend(wide.then_some("MESSAGE"));
     columns
 }
 
@@ -65,19 +70,26 @@ pub fn row(workload: &WorkloadObject, wide: bool, namespaces: bool) -> Vec<(Stri
             known(status.map(|s| &s.pool)),
             known(status.and_then(|s| s.place_in_queue)),
             cell(workload.spec.priority),
-            known(status.map(|s| s.message.as_str()).filter(|m| !m.is_empty())),
         ]);
     }
+    row.push(known(status.and_then(|status| status.run_time(SystemTime::now())).map(age::span)));
+    row.push(known(status.and_then(|status| status.submitted_by.as_ref())));
+    row.extend(wide.then(|| known(status.map(|s| s.message.as_str()).filter(|m| !m.is_empty()))));
     row
+}
+
+/// Returns the phase as lists show it.
+pub fn listed_phase(workload: &WorkloadObject) -> &str {
+    match phase_of(workload) {
+        "Queued" if workload.spec.hold => "Held",
+        "Queued" if workload.spec.schedule.is_some() => "Scheduled",
+        other => other,
+    }
 }
 
 /// Returns the phase for a list, with the progress of tasks.
 fn phase_cell(workload: &WorkloadObject) -> (String, Tone) {
-    let (text, tone) = phase(match phase_of(workload) {
-        "Queued" if workload.spec.hold => "Held",
-        "Queued" if workload.spec.schedule.is_some() => "Scheduled",
-        other => other,
-    });
+    let (text, tone) = phase(listed_phase(workload));
     let runs = schedule::status_of(workload).into_iter().flat_map(|status| &status.runs);
     match (tasks_of(workload), runs.filter(|run| run.outcome.is_none()).count()) {
         (Some(counts), _) => (format!("{text} ({})", tasks::progress(counts)), tone),
@@ -130,9 +142,6 @@ pub fn page(workload: &WorkloadObject, out: &Out) -> String {
         if let Some(place) = status.place_in_queue {
             field("Queue", format!("position {}", protocol::api::reasons::Grouped(place)));
         }
-        if let Some(user) = &status.submitted_by {
-            field("User", user.clone());
-        }
         field("Pool", status.pool.to_string());
         let each = if workload.spec.array.is_some() { " for each task" } else { "" };
         field("Resources", format!("{}{each}", status.resources));
@@ -144,11 +153,8 @@ pub fn page(workload: &WorkloadObject, out: &Out) -> String {
     if let Some(limit) = workload.spec.time_limit {
         field("Time limit", limit.to_string());
     }
-    if let Some(code) = &workload.spec.code {
-        field("Code", code.clone());
-    }
-    if let Some(dir) = &workload.spec.working_dir {
-        field("Directory", dir.clone());
+    for (name, values) in workload.provenance() {
+        field(name, values.join("\n").replace('\n', &format!("\n{:13}", "")));
     }
     if let Some((major, minor)) = workload.spec.ray_version().filter(|version| *version < RAY_WITH_TOKENS) {
         let (_, needed) = RAY_WITH_TOKENS;
@@ -164,6 +170,7 @@ pub fn page(workload: &WorkloadObject, out: &Out) -> String {
         text.push_str(&section(out, "Stops", &stops(status)));
         text.push_str(&placements(status, out));
         text.push_str(&section(out, "Timeline", &timeline(status)));
+        text.push_str(&quoted_log(status, out));
     }
     text
 }
@@ -255,6 +262,14 @@ fn placements(status: &WorkloadStatus, out: &Out) -> String {
     };
     let lines: String = last.placement.iter().map(|line| format!("  {line}\n")).collect();
     format!("\n{}\n{lines}", out.heading(&format!("Placement of attempt {}:", last.id.number)))
+}
+
+/// Formats the lines of the log that explain the failure of the last attempt.
+fn quoted_log(status: &WorkloadStatus, out: &Out) -> String {
+    let Some(log) = status.attempts.last().and_then(|last| failure::quoted_log(&last.state)) else {
+        return String::new();
+    };
+    format!("\n{}\n  {}\n", out.heading("From the end of its log:"), log.replace('\n', "\n  "))
 }
 
 fn timeline(status: &WorkloadStatus) -> Table {

@@ -4,6 +4,7 @@ pub mod copy;
 pub mod exec;
 pub mod port_forward;
 pub mod shell;
+pub mod ssh;
 mod terminal;
 
 use std::str::FromStr;

@@ -22,7 +22,7 @@ use crate::shutdown::ShutdownSignal;
 /// The maximum number of simultaneous connections of one port. Others have to wait.
 const MAX_CONNECTIONS: usize = 32;
 /// The time that the far end may be silent after the local one has closed its side.
-const LINGER: Duration = Duration::from_secs(60);
+pub(super) const LINGER: Duration = Duration::from_secs(60);
 /// The pause after a connection that could not be accepted, or a server that could not be reached.
 const PAUSE: Duration = Duration::from_secs(1);
 

@@ -15,7 +15,7 @@ use crate::args::Global;
 use crate::commands::inline::{FrameworkArg, Inline};
 use crate::commands::submit::name::NameArg;
 use crate::commands::submit::overrides::Basics;
-use crate::commands::submit::{code, with_known_models};
+use crate::commands::submit::{check_models, code};
 use crate::commands::wait;
 use crate::exit::Failure;
 use crate::render::workload::is_terminal;
@@ -53,7 +53,6 @@ Examples:
   tidewater shell --gpus 1 --image pytorch/pytorch --code .
   tidewater shell --gpus 8 --gpu H100 --time-limit 2h -- ipython"
 )]
-#[command(mut_args(|arg| if arg.get_help_heading() == Some("Without a file") { arg.help_heading("Resources") } else { arg }))]
 pub struct Args {
     #[command(flatten)]
     basics: Basics,
@@ -78,9 +77,10 @@ pub async fn run(mut args: Args, global: &Global, out: &Out) -> anyhow::Result<(
     // A command or a script must not run twice.
     let may_reopen = tty && command.is_empty();
     let command = if command.is_empty() { script(DEFAULT_SHELL, "sh") } else { command };
-    let mut entry = with_known_models(args.inline.workload(global)?, global).await?;
+    let mut entry = args.inline.new_workload(global)?;
     NameArg::generated("shell").apply(&mut entry);
-    args.basics.apply(&mut entry)?;
+    args.basics.apply(&args.inline, std::slice::from_mut(&mut entry))?;
+    check_models(std::slice::from_mut(&mut entry), global).await?;
     entry.workload.spec.ttl_after_finished.get_or_insert(RECORD_TIME);
     let client = connect(global, PATIENCE_TO_CHANGE)?;
     code::upload(Some(&client), std::slice::from_mut(&mut entry), out).await?;

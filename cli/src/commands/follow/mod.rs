@@ -65,6 +65,10 @@ impl LogOptions {
         let Self { from, worker, follow, window } = self;
         if follow {
             let spec = client.get(key).await?.spec;
+            if !spec.depends_on.is_empty() && spec.schedule.is_none() {
+                // This fails if a stage before it has failed, so that its log would never begin.
+                Box::pin(client.wait_until(key, has_left_queue)).await?;
+            }
             if spec.schedule.is_some() || spec.array.is_some() {
                 return Ok(if spec.schedule.is_some() { Sequel::Runs } else { Sequel::Tasks });
             }
@@ -99,6 +103,10 @@ impl LogOptions {
         let has_tasks = unless_expired(client, key).await?.is_some_and(|object| tasks_of(&object).is_some());
         Ok(if has_tasks { Sequel::Tasks } else { Sequel::Nothing })
     }
+}
+
+fn has_left_queue(object: &WorkloadObject) -> bool {
+    object.status.iter().flat_map(|status| &status.timeline).any(|moment| moment.phase != "Queued")
 }
 
 /// Fails if an awaited attempt has never come. That is an outcome of the workload, with its own exit code.

@@ -3,15 +3,20 @@
 //! workload twice.
 
 pub(super) mod code;
+pub(super) mod env_file;
 pub(super) mod name;
 pub(super) mod overrides;
+mod parameters;
 mod send;
+mod slurm;
+pub(super) mod text_file;
 
 use std::collections::BTreeSet;
 
 use protocol::api::WorkloadObject;
 use protocol::ids::WorkloadKey;
 use protocol::workload::PlacementSpec;
+use protocol::workload::WorkloadSpec;
 use tidewater_client::default_namespace;
 
 use super::inline::Inline;
@@ -34,6 +39,8 @@ directory), and relative paths start there. It is sent as an absolute path, beca
 
 A file may have Workloads, CronJobs, ScheduledSparkApplications and objects of the kinds that `tidewater kinds` lists, separated by ---, and the ConfigMaps, Services, claim templates and training runtimes that they refer to. Nothing is sent unless all of them are valid.
 
+Without a file, a workload has one member with 1 core, 1Gi and no GPU. A head or a driver has 1 core and 2Gi.
+
 Examples:
   tidewater submit -f train.yaml --wait
   tidewater submit -f a.yaml -f b.yaml
@@ -42,12 +49,13 @@ Examples:
   generate | tidewater submit -f - --follow
   tidewater submit --name smoke --count 2 --gpus 8 --gpu H100,H200 --wait -- python train.py
   tidewater submit --name sweep --array 0-9999%50 --gpus 1 -- python trial.py
+  tidewater submit --name sweep --parameters trials.csv --code . -- python trial.py --lr '$(LR)'
   tidewater submit --name nightly --schedule \"30 2 * * *\" --gpus 1 -- python evaluate.py
   tidewater submit --name ddp --framework torch --count 2 --gpus 8 -- torchrun train.py"
 )]
 pub struct Args {
-    /// A manifest, or - for standard input; may be repeated
-    #[arg(long, short, value_name = "FILE", conflicts_with = "Inline")]
+    /// A manifest, or - for standard input; may be repeated. Flags override its fields
+    #[arg(long, short, value_name = "FILE", conflicts_with = "framework")]
     file: Vec<String>,
     /// Wait until all workloads have ended, except those that serve; the exit code is 0 only if all succeeded
     #[arg(long, short)]
@@ -61,7 +69,7 @@ pub struct Args {
     /// Go on after a rejected workload, and fail at the end
     #[arg(long, conflicts_with = "atomic")]
     keep_going: bool,
-    /// Let the server check the workloads, but submit and upload nothing; -o yaml shows them as they would be stored
+    /// Let the server check the workloads, and list the files of --code, but submit nothing; -o yaml shows them as they would be stored
     #[arg(long, conflicts_with_all = ["wait", "follow"])]
     dry_run: bool,
     #[command(flatten)]
@@ -71,10 +79,10 @@ pub struct Args {
 }
 
 /// Runs the command.
-pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
+pub async fn run(mut args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
     let mut workloads = match (args.file.is_empty(), args.inline.command.is_empty()) {
         (false, _) => manifest::read(&args.file, global).await?,
-        (true, false) => vec![with_known_models(args.inline.workload(global)?, global).await?],
+        (true, false) => vec![args.inline.new_workload(global)?],
         (true, true) if args.overrides.basics.name.is_some() => {
             return Err(
                 Failure::input("the command is missing: write it after `--`, such as `-- python train.py`").into()
@@ -92,7 +100,12 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
             Failure::input(format!("--name names one workload, but the files have {count}: leave it out")).into()
         );
     }
-    workloads.iter_mut().try_for_each(|entry| args.overrides.apply(entry))?;
+    args.overrides.apply(&args.inline, &mut workloads)?;
+    if args.inline.names_models() {
+        check_models(&mut workloads, global).await?;
+    }
+    let warnings = BTreeSet::from_iter(workloads.iter().flat_map(|entry| local_warnings(&entry.workload.spec)));
+    warnings.iter().for_each(|warning| out.warn(warning));
     if global.timeout.is_some() && !(args.wait || args.follow) {
         out.warn("--timeout only limits how long this command waits: --time-limit limits the job's run time");
     }
@@ -151,12 +164,24 @@ fn may_be_apart(entries: &[Entry]) -> bool {
 }
 
 /// Checks the GPU models of the command line.
-pub(super) async fn with_known_models(mut entry: Entry, global: &Global) -> Result<Entry, Failure> {
-    let workload = &mut entry.workload;
-    if workload.spec.names_unlisted_model()
-        && let Some(unknown) = workload.spec.resolve_models(&crate::models::of_fleet(global).await).first()
-    {
-        return Err(Failure::input(format!("--gpu: {}", unknown.problem)));
+pub(super) async fn check_models(entries: &mut [Entry], global: &Global) -> Result<(), Failure> {
+    if !entries.iter().any(|entry| entry.workload.spec.names_unlisted_model()) {
+        return Ok(());
     }
-    Ok(entry)
+    let models = crate::models::of_fleet(global).await;
+    match entries.iter_mut().flat_map(|entry| entry.workload.spec.resolve_models(&models)).next() {
+        Some(unknown) => Err(Failure::input(format!("--gpu: {}", unknown.problem))),
+        None => Ok(()),
+    }
+}
+
+/// Returns the warnings that need the submitter's files or variables, which the server lacks.
+fn local_warnings(spec: &WorkloadSpec) -> impl Iterator<Item = String> {
+    let program = spec.batch.as_ref().and_then(|batch| batch.command.first());
+    let runs_python = program.is_some_and(|program| program.starts_with("python") || program == "torchrun");
+    let has_own_packages = spec.image().is_some() || spec.setup.is_some() || spec.env.contains_key("PATH");
+    let misses_packages = runs_python && !has_own_packages && std::env::var_os("VIRTUAL_ENV").is_some();
+    let remedy = "install packages with --setup, or on `tidewater dev` add --env PATH";
+    let environment = misses_packages.then(|| format!("your virtual environment is not passed to the job: {remedy}"));
+    slurm::warning(spec).into_iter().chain(environment)
 }

@@ -3,8 +3,14 @@
 use protocol::kubernetes::{is_label_key, is_label_value};
 use protocol::resources::Span;
 use protocol::workload::{ArraySpec, Concurrency, MAX_GRACE_PERIOD, ScheduleSpec, SpecError};
+use protocol::workload::{IndexSet, Parameters};
+use std::path::PathBuf;
+use std::sync::Arc;
 
 use super::name::NameArg;
+use super::{parameters, text_file};
+use crate::commands::changes::Inputs;
+use crate::commands::inline::Inline;
 use crate::exit::Failure;
 use crate::manifest::Entry;
 
@@ -14,38 +20,33 @@ pub struct Basics {
     /// The name of the workload; five letters are added after a final dash [default: the manifest's, else generated]
     #[arg(long, value_name = "NAME")]
     pub name: Option<NameArg>,
-    /// Upload this directory, and make it the working directory of every member; .gitignore is respected
-    #[arg(long, value_name = "DIR", conflicts_with = "working_dir")]
-    code: Option<String>,
-    /// An environment variable for all members
-    #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
-    env: Vec<(String, String)>,
+    #[command(flatten)]
+    inputs: Inputs,
     /// A label, by which --selector finds the workload
     #[arg(long, value_name = "KEY=VALUE", value_parser = label)]
     label: Vec<(String, String)>,
-    /// Fail the workload, or a task of an array, once it has run for this long, such as 4h
-    #[arg(long, value_name = "TIME")]
-    time_limit: Option<Span>,
 }
 
 impl Basics {
-    /// Sets the fields of a valid workload, gives it its uid, and fails if that makes it invalid.
-    pub fn apply(&self, entry: &mut Entry) -> Result<(), Failure> {
-        if let Some(name) = &self.name {
-            name.apply(entry);
+    /// Sets the fields of workloads, gives them their uids, and fails if that makes one invalid.
+    pub fn apply(&self, inline: &Inline, entries: &mut [Entry]) -> anyhow::Result<()> {
+        let changes = self.inputs.changes()?;
+        for entry in entries {
+            if let Some(name) = &self.name {
+                name.apply(entry);
+            }
+            // A workload keeps its uid if it is sent first in a list, and then alone.
+            entry.assign_uid();
+            entry.workload.metadata.labels.extend(self.label.iter().cloned());
+            let spec = &mut entry.workload.spec;
+            let before = spec.clone();
+            changes.apply(spec)?;
+            inline.apply(spec)?;
+            // The reader has checked a file's workloads, and that is slow for a manifest.
+            let problems = if *spec == before { vec![] } else { spec.problems() };
+            refuse(entry, &problems)?;
         }
-        // A workload keeps its uid if it is sent first in a list, and then alone.
-        entry.assign_uid();
-        entry.workload.metadata.labels.extend(self.label.iter().cloned());
-        let spec = &mut entry.workload.spec;
-        if let Some(code) = &self.code {
-            spec.code = Some(code.clone());
-            spec.working_dir = None;
-        }
-        spec.env.extend(self.env.iter().cloned());
-        spec.time_limit = self.time_limit.or(spec.time_limit);
-        let problems = if self.env.is_empty() && self.time_limit.is_none() { vec![] } else { spec.problems() };
-        refuse(entry, &problems)
+        Ok(())
     }
 }
 
@@ -57,6 +58,12 @@ pub struct Overrides {
     /// Run a task for each index, such as 0-99, 1,3,7 or 0-90:10; with %50 at the end, at most 50 at once
     #[arg(long, value_name = "INDEXES")]
     array: Option<ArraySpec>,
+    /// Run a task for each row of this CSV or JSON Lines file, with the row's values as variables
+    #[arg(long, value_name = "FILE")]
+    parameters: Option<PathBuf>,
+    /// Run at most this many tasks of the array at once
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    parallelism: Option<u32>,
     /// Start no further task of the array once this many have failed
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     max_failed: Option<u32>,
@@ -78,20 +85,43 @@ pub struct Overrides {
 }
 
 impl Overrides {
-    /// Sets the fields of a valid workload, and fails if that makes it invalid.
-    pub fn apply(&self, entry: &mut Entry) -> Result<(), Failure> {
-        self.basics.apply(entry)?;
+    /// Sets the fields of workloads, and fails if that makes one invalid.
+    pub fn apply(&self, inline: &Inline, entries: &mut [Entry]) -> anyhow::Result<()> {
+        self.basics.apply(inline, entries)?;
+        let parameters = self.parameters.as_ref().map(|path| text_file::read(path, parameters::parse)).transpose()?;
+        let parameters = parameters.map(Arc::new);
+        Ok(entries.iter_mut().try_for_each(|entry| self.apply_to(entry, parameters.as_ref()))?)
+    }
+
+    /// Combines the flags for an array with the one that a file has.
+    fn array(
+        &self,
+        written: Option<ArraySpec>,
+        rows: Option<&Arc<Vec<Parameters>>>,
+    ) -> Result<Option<ArraySpec>, Failure> {
+        let of_rows = rows.map(|rows| ArraySpec {
+            parallelism: written.as_ref().and_then(|array| array.parallelism),
+            ..IndexSet::below(u32::try_from(rows.len()).unwrap_or(u32::MAX)).into()
+        });
+        let Some(mut array) = self.array.clone().or(of_rows).or(written.clone()) else {
+            let flag = self.max_failed.and(Some("--max-failed")).or(self.parallelism.and(Some("--parallelism")));
+            return flag.map_or(Ok(None), |flag| {
+                Err(Failure::input(format!("{flag} is for arrays: add --array, or set spec.array")))
+            });
+        };
+        array.parallelism = self.parallelism.or(array.parallelism);
+        array.max_failed = self.max_failed.or(written.as_ref().and_then(|array| array.max_failed));
+        array.parameters = rows.cloned().or(written.map(|array| array.parameters)).unwrap_or_default();
+        Ok(Some(array))
+    }
+
+    fn apply_to(&self, entry: &mut Entry, parameters: Option<&Arc<Vec<Parameters>>>) -> Result<(), Failure> {
         let workload = &mut entry.workload;
         let spec = &mut workload.spec;
-        let max_failed = self.max_failed.or(spec.array.as_ref().and_then(|array| array.max_failed));
-        let array = self.array.clone().or(spec.array.take().map(|array| *array));
-        if array.is_none() && max_failed.is_some() {
-            return Err(Failure::input("--max-failed is for arrays: add --array, or set spec.array"));
-        }
-        spec.array = array.map(|array| Box::new(ArraySpec { max_failed, ..array }));
+        spec.array = self.array(spec.array.take().map(|array| *array), parameters)?.map(Box::new);
         spec.hold |= self.hold;
         spec.grace_period = self.grace_period.or(spec.grace_period);
-        let mut problems = if self.array.is_some() { spec.problems() } else { vec![] };
+        let mut problems = if self.array.is_some() || parameters.is_some() { spec.problems() } else { vec![] };
         if let Some(cron) = &self.schedule {
             let schedule = spec.schedule.get_or_insert_with(|| Box::new(ScheduleSpec::new(cron)));
             schedule.cron.clone_from(cron);
@@ -108,13 +138,9 @@ fn refuse(entry: &Entry, problems: &[SpecError]) -> Result<(), Failure> {
     if problems.is_empty() { Ok(()) } else { Err(Failure::Input(lines.collect())) }
 }
 
-fn variable(text: &str) -> Result<(String, String), &'static str> {
-    let (name, value) = text.split_once('=').filter(|(name, _)| !name.is_empty()).ok_or("write NAME=VALUE")?;
-    Ok((name.to_owned(), value.to_owned()))
-}
-
 fn label(text: &str) -> Result<(String, String), &'static str> {
-    let valid = variable(text).ok().filter(|(key, value)| is_label_key(key) && is_label_value(value));
+    let valid = text.split_once('=').filter(|(key, value)| is_label_key(key) && is_label_value(value));
+    let valid = valid.map(|(key, value)| (key.to_owned(), value.to_owned()));
     valid.ok_or("write KEY=VALUE, each with at most 63 letters, digits, dashes, dots and underscores")
 }
 

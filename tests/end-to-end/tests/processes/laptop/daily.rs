@@ -27,7 +27,6 @@ submit -f job.yaml --name other --env A=new --label team=b --wait
 same "$(tidewater logs other)" 'new kept'
 fails 1 other submit -f job.yaml --name other --dry-run
 fails 2 'the files have 2' submit -f job.yaml -f <(sed 's/name: job/name: second/' job.yaml) --name one
-fails 2 'cannot be used' submit -f job.yaml --gpus 1
 has "$(submit --timeout 10m -- true 2>&1)" --time-limit
 
 submit --name long --label team=b -- sleep 600
@@ -61,11 +60,49 @@ same "$(grep -c '| [1-4]$' followed)" 0
 same "$(tidewater logs talks --since 1h --worker 0 | head -n 6 | xargs)" '1 2 3 4 5 late'
 "#;
 
+const FLAGS: &str = r#"
+printf 'export A=file\nB="two words"\n' >settings.env
+A=mine submit -f job.yaml --name mixed --gpus 4 --memory 2GiB --priority 3 --image mine:1 --env-file settings.env --env A --label k=v --wait
+same "$(tidewater logs mixed)" 'mine two words'
+for text in '1 cpu, 2Gi, 4 gpu' 'Priority:    3' "sh -c 'echo \$A \$B'" mine:1 'B=two words' k=v; do has "$(tidewater describe mixed)" "$text"; done
+fails 2 'no such variable' submit --env UNSET_HERE -- true
+fails 2 'tip: --time-limit' submit --time 1h -- true
+has "$(submit --dry-run --env HF_TOKEN=abc -- true 2>&1)" 'HF_TOKEN looks like a key'
+same "$(submit --dry-run --env MAX_TOKEN=5 --env 'PAD_TOKEN=<pad>' -- true 2>&1 >/dev/null)" ''
+has "$(submit --dry-run --array 0-1 -- echo '$TIDEWATER_ARRAY_INDEX' 2>&1)" 'write $(TIDEWATER_ARRAY_INDEX)'
+printf '#!/bin/bash\n#SBATCH --gres=gpu:4\n#SBATCH --array=0-3\n' >job.sbatch
+has "$(submit --dry-run -- bash job.sbatch 2>&1)" 'submit it with --gpus 4 --array 0-3'
+fails 3 'only pods have events' tidewater logs mixed --events
+
+has "$(submit --name huge --gpus 16 -- true 2>&1)" 'has 8: try --count 2 --gpus 8'
+has "$(tidewater why huge | head -n 3 | xargs)" '--count 2 --gpus 8 What you can do:'
+same "$(tidewater get --phase queued -o name)" huge
+same "$(tidewater get --sort age --chunk-size 1 -o name | tail -n 2 | xargs)" 'mixed huge'
+fails 2 'one line' tidewater cancel huge --reason "$(seq -s ' ' 1000)"
+tidewater cancel huge --reason 'wrong size'
+has "$(tidewater get huge -o wide)" 'wrong size'
+tidewater pool apply -f - <<<'{apiVersion: tidewater.dev/v1, kind: ResourcePool, metadata: {name: models, annotations: null},
+  spec: {resources: {gpu/H100: {reservation: 7}}}}'
+has "$(tidewater pools)" '7 H100'
+"#;
+
+/// On a terminal, nothing may come between the two parts of a line.
+const TERMINAL: &str = r#"
+TERM=xterm python3 -c 'import pty, sys; pty.spawn(sys.argv[1:])' tidewater submit --env "$MARKED" --follow -- \
+  sh -c "printf 'epoch 1: '; until [ -e $PWD/seen ]; do sleep 0.1; done; sleep 0.5; echo loss" </dev/null >screen &
+eventually grep -q 'epoch 1: ' screen
+touch seen
+wait $!
+has "$(cat screen)" 'epoch 1: loss'
+"#;
+
 /// Names, dry runs, reruns, selectors, waits, and parts of logs.
 pub fn commands(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     let mut dev = Dev::start(test_env)?;
     let laptop = Laptop::of(test_env, dev.api.places());
     laptop.run(SUBMISSIONS)?;
+    laptop.run(FLAGS)?;
+    laptop.run(TERMINAL)?;
     laptop.run(LOGS)?;
     dev.program.terminate()?;
     Ok(TestResult::Passed)

@@ -121,6 +121,9 @@ as "$colleague" submit --name theirs --hold -- true
 as "$owner" wait job --for running
 same "$(as "$owner" get --mine -o name)" job
 as "$owner" exec job -- true
+as "$owner" ssh job -- true
+fails 255 'only its submitter' as "$colleague" ssh job -- true
+fails 255 'only its submitter' as "$colleague" ssh job -- -W localhost:80
 tidewater -n team-a exec job -- true
 for command in 'exec job -- true' 'cp job:x .' 'port-forward job :80'; do
   fails 1 'only its submitter' as "$colleague" $command

@@ -7,6 +7,10 @@ pub mod enter;
 pub mod logs;
 pub mod pods;
 pub mod python;
+pub mod reruns;
+pub mod setup;
+pub mod ssh;
+pub mod uploads;
 
 use std::path::Path;
 use std::process::Command;

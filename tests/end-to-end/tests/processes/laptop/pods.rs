@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde_json::json;
 use testbed::{Component, ControlPlane, Image, Images, NodeSettings, Settings, Tool, drivers_may_make_executors, node};
 
+use super::{setup, ssh};
 use super::{Laptop, enter, logs, python};
 use crate::TestResult;
 use crate::environment::TestEnvironment;
@@ -76,7 +77,7 @@ pub fn get_code_and_commands(test_env: &TestEnvironment) -> anyhow::Result<TestR
         .with("PORT", 8000);
     // These jobs mostly sleep, so they share the cluster.
     let follower = laptop.start(logs::BEGIN_IN_PODS)?;
-    [START, enter::INSIDE, AFTERWARDS, logs::END_IN_PODS]
+    [START, ssh::SESSIONS, ssh::FORWARDING, enter::INSIDE, AFTERWARDS, setup::BATCH, logs::END_IN_PODS]
         .into_iter()
         .try_for_each(|script| laptop.run(script).map(drop))?;
     laptop.finish(follower)?;
@@ -114,5 +115,6 @@ pub fn run_the_pipeline(test_env: &TestEnvironment) -> anyhow::Result<TestResult
     laptop.patience = Duration::from_secs(1_200);
     python::run_pipeline(&laptop).map_err(|error| error.context(stage.state()))?;
     laptop.run(JAR)?;
+laptop.run(setup::FRAMEWORKS).map_err(|error| error.context(stage.state()))?;
     stage.end()
 }

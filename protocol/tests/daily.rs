@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+use protocol::errors::FailureClass;
 use protocol::failure::{headline, with_log};
 use protocol::resources::{Memory, Span};
 use protocol::workload::{ChangeError, SpecChanges, WorkloadSpec, shell_line};
@@ -42,9 +43,9 @@ fn headline_begins_with_the_cause() {
             1,
             "setup failed: ERROR: no torhc; it ended",
         ),
-        ("\n".into(), 1, "it ended; its log is empty"),
+        ("\n".into(), 1, "it ended, and its log is empty"),
     ] {
-        assert_eq!(headline(&with_log("it ended", &log), Some(code)), expected);
+        assert_eq!(headline(FailureClass::User, &with_log("it ended", &log), Some(code)), expected);
     }
 }
 
@@ -104,4 +105,10 @@ fn changes_reach_the_only_container_of_a_manifest() {
     assert_eq!(spec.gang()[0].each.to_string(), "1 cpu, 8Gi, 4 gpu");
     assert_eq!(spec.programs()[0].image.as_deref(), Some("new"));
     assert_eq!(changes.apply(&mut job(json!([container, container]))), Err(ChangeError::Containers));
+}
+
+#[test]
+fn lost_node_leads_instead_of_the_exception() {
+    let message = with_log("node a was lost", "RuntimeError: NCCL timeout");
+    assert_eq!(headline(FailureClass::Infrastructure, &message, Some(1)), "node a was lost");
 }

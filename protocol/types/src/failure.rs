@@ -1,8 +1,12 @@
 //! Finds the cause of a failure in the end of a log. Agents report how a member ended, followed by a few lines of its
 //! log. Lists and statuses show only the [`headline`] of such a message.
 
+use crate::errors::FailureClass;
+
 /// The bytes at the end of a log that are searched. Launchers such as torchrun print pages after the real exception.
 pub const SEARCHED_BYTES: usize = 32 * 1024;
+/// The most bytes of a log that [`with_log`] quotes.
+pub const MAX_QUOTED_BYTES: usize = QUOTED_LINES * (MAX_LINE + 1);
 /// Begins the line that a member prints if its `spec.setup` fails.
 pub const SETUP_FAILED: &str = "tidewater: setup failed";
 
@@ -12,10 +16,9 @@ const QUOTED_LINES: usize = 12;
 /// The most bytes of a quoted line, and therefore of a cause.
 const MAX_LINE: usize = 160;
 /// Exceptions that only say that another process has failed.
-const CONSEQUENCES: [&str; 6] = [
+const CONSEQUENCES: [&str; 5] = [
     "ChildFailedError",
     "CalledProcessError",
-    "RayTaskError",
     "SignalException",
     "Connection closed by peer",
     "Connection reset by peer",
@@ -29,7 +32,7 @@ pub fn with_log(ending: &str, log: &str) -> String {
         _ => lines.len(),
     };
     if end == 0 {
-        return format!("{ending}; its log is empty");
+        return format!("{ending}, and its log is empty");
     }
     let quoted = Vec::from_iter(lines[end.saturating_sub(QUOTED_LINES)..end].iter().map(|line| shorten(line)));
     format!("{ending}{LOG_FOLLOWS}\n{}", quoted.join("\n"))
@@ -45,10 +48,19 @@ pub fn quoted_log(message: &str) -> Option<&str> {
     Some(message.split_once('\n')?.1)
 }
 
+/// Returns a message without the log that it quotes.
+pub fn without_log(message: &str) -> &str {
+    message.lines().next().unwrap_or_default().trim_end_matches(LOG_FOLLOWS)
+}
+
 /// Returns one line that begins with the cause of a failure: its exception, or else the way that the member ended.
-pub fn headline(message: &str, exit_code: Option<i32>) -> String {
-    let (ending, log) = message.split_once('\n').unwrap_or((message, ""));
-    let ending = ending.trim_end_matches(LOG_FOLLOWS);
+pub fn headline(class: FailureClass, message: &str, exit_code: Option<i32>) -> String {
+    let ending = without_log(message);
+    let log = quoted_log(message).unwrap_or_default();
+    // A lost node or a faulty GPU is the cause of whatever the program printed last.
+    if class == FailureClass::Infrastructure && message[ending.len()..].starts_with(LOG_FOLLOWS) {
+        return ending.to_owned();
+    }
     let mut lines = visible_lines(log);
     if is_of_setup(log) {
         lines.pop();

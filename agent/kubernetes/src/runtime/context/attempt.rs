@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use pod_guard::messages::Key;
 use protocol::control::AttemptState;
+use protocol::failure::MAX_QUOTED_BYTES;
 use protocol::ids::AttemptId;
 use tokio::time::Instant;
 
@@ -295,13 +296,17 @@ impl AttemptContext {
     }
 }
 
-/// Limits the length of a state's text.
+/// Limits the length of a state's text. A quoted log has its own limit, because its last line has the cause.
 pub(crate) fn shorten(mut state: AttemptState) -> AttemptState {
-    if let AttemptState::Starting { waiting_for: text } | AttemptState::Failed { message: text, .. } = &mut state
-        && let Some((end, _)) = text.char_indices().nth(MAX_TEXT)
-    {
-        text.truncate(end);
-        text.push('…');
+    if let AttemptState::Starting { waiting_for: text } | AttemptState::Failed { message: text, .. } = &mut state {
+        *text = match text.split_once('\n') {
+            Some((first, log)) => format!("{}\n{}", cut(first, MAX_TEXT), cut(log, MAX_QUOTED_BYTES)),
+            None => cut(text, MAX_TEXT),
+        };
     }
     state
+}
+
+fn cut(text: &str, length: usize) -> String {
+    text.char_indices().nth(length).map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
 }

@@ -451,7 +451,7 @@ fn fenced_exit_is_infrastructure_failure() {
     let (class, message) =
         of("main", 75, "tidewater-pod-guard: nobody let attempt a-1 go on for 60 s, so that it ended\n");
     assert_eq!(class, FailureClass::Infrastructure);
-    assert_eq!(message, "the guard of pod p on n ended it: nobody let attempt a-1 go on for 60 s, so that it ended");
+    assert_eq!(message, "pod p on n stopped itself: nobody let attempt a-1 go on for 60 s, so that it ended");
     assert_eq!(of("main", 75, "the queue is full").0, FailureClass::User, "a program's own code");
     assert_eq!(of("tidewater-guard", 1, "no space").0, FailureClass::Infrastructure);
 }

@@ -333,13 +333,13 @@ impl fmt::Display for Shortfall {
             QuotaBound::Entitlement => {
                 write!(
                     f,
-                    "pool {pool} is entitled to {most} {resource} now and uses {held}{kept}, but this workload needs {needs}"
+                    "pool {pool} is entitled to {most} {resource} now and uses {held}{kept}, and this workload needs {needs}"
                 )
             }
             QuotaBound::Limit => {
                 write!(
                     f,
-                    "pool {pool} is limited to {most} {resource} and uses {held}{kept}, but this workload needs {needs}"
+                    "pool {pool} is limited to {most} {resource} and uses {held}{kept}, and this workload needs {needs}"
                 )
             }
             QuotaBound::Reservation => write!(
@@ -433,7 +433,7 @@ pub fn state_text(state: &AttemptState) -> String {
         AttemptState::Succeeded => "succeeded".into(),
         AttemptState::Failed { class, message, exit_code } => {
             let code = exit_code.map(|c| format!(", exit code {c}")).unwrap_or_default();
-            format!("failed ({class}{code}): {}", failure::headline(message, *exit_code))
+            format!("failed ({class}{code}): {}", failure::headline(*class, message, *exit_code))
         }
         AttemptState::Stopped => "was stopped".into(),
     }
@@ -443,5 +443,5 @@ pub fn state_text(state: &AttemptState) -> String {
 pub fn failure_text(state: &AttemptState, number: AttemptNumber, cluster: &ClusterName) -> Option<String> {
     let AttemptState::Failed { class, message, exit_code } = state else { return None };
     let blame = if *class == FailureClass::User { String::new() } else { format!("{class} failure of ") };
-    Some(format!("{} ({blame}attempt {number} on {cluster})", failure::headline(message, *exit_code)))
+    Some(format!("{} ({blame}attempt {number} on {cluster})", failure::headline(*class, message, *exit_code)))
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use protocol::control::AttemptState;
+use protocol::failure::without_log;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::kube::{Backoff, NodeHealth};
@@ -140,7 +141,7 @@ impl Inquiry<'_> {
     async fn report(&self, objects: &AttemptObjects, nodes: &NodeTroubles) {
         let is_lost = |node: &&str| matches!(nodes.get(*node), Some(NodeHealth::Lost(_)));
         let lost = remaining(objects).find_map(|pod| Some((name_of(pod), node_of(pod).filter(is_lost)?)));
-        let failure = message_of(&self.outcome.state);
+        let failure = without_log(message_of(&self.outcome.state));
         let why = match lost {
             Some((pod, node)) => {
                 let waits = format!(

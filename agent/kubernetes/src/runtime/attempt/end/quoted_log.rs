@@ -29,9 +29,8 @@ pub(crate) async fn add(context: &AttemptContext, state: AttemptState) -> Attemp
         Some((ending, log)) => (ending.trim_end_matches(':'), Some(log.to_owned())),
         None => (message.as_str(), read_log(context, &message).await),
     };
-    let state = shorten(AttemptState::Failed { class, message: ending.to_owned(), exit_code });
-    let Some(log) = log.filter(|log| !log.is_empty()) else { return state };
-    AttemptState::Failed { class, message: with_log(message_of(&state), &log), exit_code }
+    let message = log.filter(|log| !log.is_empty()).map_or_else(|| ending.to_owned(), |log| with_log(ending, &log));
+    shorten(AttemptState::Failed { class, message, exit_code })
 }
 
 /// Reads the end of the log of the container that a message is about.

@@ -17,6 +17,29 @@ fails 1 'failed: setup failed: ERROR: no torhc' submit "${small[@]}" --setup 'ec
 fails 1 'failed: RuntimeError: CUDA out of memory' submit "${small[@]}" --wait -- sh -c 'echo RuntimeError: CUDA out of memory; exit 1'
 "#;
 
+/// The real pip replaces a version and builds from source, without changing the machine's Python.
+pub const PIP: &str = r#"
+mkdir -p packages/{1,2}
+for version in 1 2; do
+  echo "print($version)" >packages/$version/probe.py
+  printf '[build-system]\nrequires = []\nbuild-backend = "backend"\nbackend-path = ["."]\n' >packages/$version/pyproject.toml
+  cat >packages/$version/backend.py <<END
+import zipfile
+def build_wheel(folder, *_, **__):
+    name = "probe-$version-py3-none-any.whl"
+    with zipfile.ZipFile(f"{folder}/{name}", "w", strict_timestamps=False) as wheel:
+        wheel.write("probe.py")
+        wheel.writestr("probe-$version.dist-info/METADATA", "Metadata-Version: 2.1\nName: probe\nVersion: $version\n")
+        wheel.writestr("probe-$version.dist-info/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n")
+        wheel.writestr("probe-$version.dist-info/RECORD", "")
+    return name
+END
+done
+install='pip install --no-index ./1; pip install --no-index ./2'
+same "$(submit --code packages --setup "$install" --follow -- python3 -m probe | tail -n 1)" 2
+fails 1 'No module named probe' submit --wait -- python3 -m probe
+"#;
+
 /// The workers of both frameworks run the setup. The images are only set for pods.
 pub const FRAMEWORKS: &str = r#"
 mkdir -p set-up/src

@@ -60,20 +60,29 @@ pub async fn submit_copy(
 }
 
 fn apply(changes: &SpecChanges, key: &WorkloadKey, spec: &mut WorkloadSpec) -> Result<(), ApiError> {
-    changes.apply(spec).map_err(|error| invalid(key, SpecError { field: "changes".into(), problem: error.to_string() }))
+    changes
+        .apply_to_copy(spec)
+        .map_err(|error| invalid(key, SpecError { field: "changes".into(), problem: error.to_string() }))
 }
 
 fn invalid(key: &WorkloadKey, fault: SpecError) -> ApiError {
     ApiError::Invalid { kind: "Workload", name: key.to_string(), faults: vec![fault] }
 }
 
-/// Checks what the engine can't know about tasks that run again with these specifications. Returns warnings.
+/// Checks what the engine can't know about tasks that run again with these specifications, and spells GPU models as the
+/// fleet does. Returns warnings.
 pub(super) async fn admit_tasks(
     api: &Api,
     key: &WorkloadKey,
     specs: Vec<Arc<WorkloadSpec>>,
-    changes: &SpecChanges,
+    changes: &mut SpecChanges,
 ) -> Result<Vec<String>, ApiError> {
+    if let Some(models) = &mut changes.gpu {
+        let fleet = api.read_aside(Consistency::Stale, |view: &View<'_>| view.capacity.models()).await?;
+        for model in models {
+            *model = model.in_fleet(&fleet).map_err(|unknown| ApiError::Malformed(unknown.to_string()))?;
+        }
+    }
     let mut changed = Vec::from_iter(specs.into_iter().map(Arc::unwrap_or_clone));
     for spec in &mut changed {
         apply(changes, key, spec)?;
@@ -83,14 +92,11 @@ pub(super) async fn admit_tasks(
     }
     let code = changed.iter().filter_map(|spec| Some((key, spec.code.as_ref()?.parse().ok()?))).collect();
     super::code::confirm(api, code).await?;
-    let Some(mut spec) = changed.pop().filter(|_| !changes.is_empty()) else { return Ok(vec![]) };
+    let Some(spec) = changed.pop().filter(|_| !changes.is_empty()) else { return Ok(vec![]) };
     let check = move |view: &View<'_>| {
-        if let Some(unknown) = spec.resolve_models(&view.capacity.models()).first() {
-            return Err(ApiError::Malformed(unknown.to_string()));
-        }
         let mut warnings = engine::plan::warnings(view.state, view.capacity, &spec);
         warnings.extend(manifest::warnings(&spec).iter().map(SpecError::to_string));
-        Ok(warnings)
+        warnings
     };
-    api.read_aside(Consistency::Stale, check).await?
+    api.read_aside(Consistency::Stale, check).await
 }

@@ -92,6 +92,26 @@ fn replacement_keeps_the_record_and_releases_dependents() {
 }
 
 #[test]
+fn replacement_does_not_wait_for_a_met_dependency() {
+    for is_archived in [false, true] {
+        let mut world = World::at_level_8();
+        let prep = stage(&["fetch"], AwaitedOutcome::Success);
+        world.submit("fetch", stage(&[], AwaitedOutcome::Success)).unwrap();
+        world.submit("prep", prep.clone()).unwrap();
+        for (name, end) in [("fetch", AttemptState::Succeeded), ("prep", failure(FailureClass::User))] {
+            assert_eq!(world.launch_names(), [name]);
+            world.report(&key(name), end, None);
+        }
+        world.apply(Command::Delete { key: key("fetch") }).unwrap();
+        if is_archived {
+            world.archive_all();
+        }
+        world.apply(replace_prep(7, prep)).unwrap();
+        assert_eq!(world.launch_names(), ["prep"]);
+    }
+}
+
+#[test]
 fn refused_replacement_changes_nothing() {
     let mut world = World::broken_pipeline();
     let before = world.state().workloads.clone();
@@ -106,7 +126,8 @@ fn refused_replacement_changes_nothing() {
 fn rerun_changes_only_its_tasks_and_adds_up() {
     let mut world = World::at_level_8();
     let mut spec = array("0-1", Some(1));
-    spec.array.as_mut().unwrap().parameters = Vec::from(["9", "1"].map(|rate| [("LR".into(), rate.into())].into())).into();
+    spec.array.as_mut().unwrap().parameters =
+        Vec::from(["9", "1"].map(|rate| [("LR".into(), rate.into())].into())).into();
     world.apply(by("alice", true, Command::Submit { key: key(NAME), uid: uid(NAME), spec: spec.into() })).unwrap();
     let variables = |world: &mut World| format!("{:?}", world.launch().remove(0).spec.env);
     assert_eq!(variables(&mut world), r#"{"LR": "9"}"#);
@@ -117,8 +138,10 @@ fn rerun_changes_only_its_tasks_and_adds_up() {
     assert_eq!(variables(&mut world), r#"{"LR": "2"}"#);
     assert_eq!([0, 1].map(|index| world.task(index).submitter.as_ref().unwrap().user.as_str()), ["bob", "alice"]);
     world.end(0, failure(FailureClass::User));
-    world.apply(rerun_with("A=B", "invalid")).unwrap_err();
-    world.apply(rerun_with("SEED", "5")).unwrap();
+    let refusal = world.apply(by("alice", true, rerun_with("SEED", "5"))).unwrap_err();
+    assert!(refusal.to_string().contains("bob has changed task 0"), "{refusal}");
+    world.apply(by("bob", true, rerun_with("A=B", "invalid"))).unwrap_err();
+    world.apply(by("bob", true, rerun_with("SEED", "5"))).unwrap();
     assert_eq!(variables(&mut world), r#"{"LR": "2", "SEED": "5"}"#);
 }
 

@@ -6,7 +6,7 @@ use record::Record;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{GroupSpec, WorkloadSpec, pod_templates};
+use super::{GroupSpec, Parameters, WorkloadSpec, pod_templates};
 use crate::resources::{Cpu, Gpus, Memory, Span};
 use crate::sku::Sku;
 
@@ -118,6 +118,25 @@ impl SpecChanges {
             _ => {}
         }
         Ok(())
+    }
+
+    /// Changes the copy of an ended workload. As in every rerun, a variable replaces the parameter of the same name.
+    pub fn apply_to_copy(&self, spec: &mut WorkloadSpec) -> Result<(), ChangeError> {
+        if let Some(array) = &mut spec.array {
+            let mut rows = array.parameters.to_vec();
+            rows.iter_mut().for_each(|row| self.override_parameters(row));
+            array.parameters = rows.into();
+        }
+        self.apply(spec)
+    }
+
+    /// Gives each parameter the value of the variable with its name, if there is one.
+    pub fn override_parameters(&self, parameters: &mut Parameters) {
+        for (name, value) in parameters {
+            if let Some(changed) = self.env.get(name) {
+                value.clone_from(changed);
+            }
+        }
     }
 
     fn changes_head(&self) -> bool {

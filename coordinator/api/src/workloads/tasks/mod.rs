@@ -29,7 +29,7 @@ pub async fn rerun(
     body: RequestBody,
 ) -> Result<(HeaderMap, Json<RerunResult>), ApiError> {
     let key = key(path)?;
-    let RerunRequest { indexes, request_id, changes } = body.parse_or_default()?;
+    let RerunRequest { indexes, request_id, mut changes } = body.parse_or_default()?;
     let uid = target(&api, &key, indexes.as_ref()).await?;
     let wanted = indexes.clone();
     let specs = api.look_aside(Consistency::Stale, key.clone(), move |_, array| {
@@ -37,7 +37,7 @@ pub async fn rerun(
         Some(tasks.specs_for(&tasks.to_rerun(wanted.as_ref())).collect())
     });
     let specs = specs.await?.flatten().unwrap_or_default();
-    let warnings = Box::pin(super::rerun::admit_tasks(&api, &key, specs, &changes)).await.map_err(as_conflict)?;
+    let warnings = Box::pin(super::rerun::admit_tasks(&api, &key, specs, &mut changes)).await.map_err(as_conflict)?;
     let changes = (!changes.is_empty()).then(|| Box::new(changes));
     let command = Command::Rerun { key, uid, indexes, request: request_id, changes };
     match submit(&api, dry_run, &command, |outcome: &Outcome, _: &View<'_>| outcome.clone())

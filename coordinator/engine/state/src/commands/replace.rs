@@ -13,7 +13,7 @@ use super::context::CommandContext;
 use super::edit::invalid;
 use super::{Command, Outcome, Refusal};
 use crate::lifecycle::Phase;
-use crate::state::TimelineEvent;
+use crate::state::{TimelineEvent, WorkloadRecord};
 
 impl CommandContext<'_> {
     pub(super) fn replace(
@@ -37,11 +37,23 @@ impl CommandContext<'_> {
         self.relabel(&retired, metadata);
         let outcome = self.apply(submission);
         if outcome.is_ok() {
+            self.keep_met_dependencies(key, &retired);
             self.change(key, |rerun, now| rerun.remember(TimelineEvent::Replaces { earlier: retired.name }, now));
         } else {
             self.roll_back(before);
         }
         outcome
+    }
+
+    /// The record of a dependency that the earlier run no longer waited for may have been deleted since.
+    fn keep_met_dependencies(&mut self, key: &WorkloadKey, earlier: &WorkloadKey) {
+        let unmet = match self.state.find(earlier) {
+            Some(WorkloadRecord::InMemory(workload)) if workload.spec.array.is_none() => workload.awaits.clone(),
+            Some(archived) if archived.cluster().is_some() => Default::default(),
+            _ => return,
+        };
+        self.change(key, |rerun, _| rerun.awaits.retain(|name, _| unmet.contains_key(name)));
+        self.update_blocker(key);
     }
 
     fn check_replaceable(&self, key: &WorkloadKey, uid: Uid) -> Result<(), Refusal> {

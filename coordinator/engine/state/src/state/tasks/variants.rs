@@ -44,6 +44,10 @@ pub(crate) enum VariantError {
         "the reruns of an array may have {MAX_VARIANTS} different specifications of 8 MiB in all: submit a new array"
     )]
     TooMany,
+    #[error(
+        "{user} has changed task {index}, and those changes would run with your identity: see them with `describe --index {index}`, and set each of them yourself"
+    )]
+    OfOtherUser { user: String, index: u32 },
 }
 
 impl Tasks {
@@ -111,13 +115,21 @@ impl Tasks {
         }
         for (number, part) in self.split_by_variant(indexes) {
             let earlier = self.variant(number).map(|variant| variant.changes.clone()).unwrap_or_default();
-            let changes = changes.clone().after(earlier);
+            let combined = changes.clone().after(earlier);
+            // The array doesn't show these changes, so the caller may not know of them.
+            if let Some(author) = self.variant(number).and_then(|variant| variant.submitter.as_ref())
+                && caller.into_iter().chain(owner).all(|trusted| trusted.user != author.user)
+                && combined != *changes
+            {
+                let index = part.iter().next().unwrap_or_default();
+                return Err(VariantError::OfOtherUser { user: author.user.clone(), index });
+            }
             if let Some(number) = number {
                 let left = &mut Arc::make_mut(&mut self.variants)[number as usize];
                 left.indexes = left.indexes.difference(&part);
             }
-            if !changes.is_empty() || caller != owner {
-                self.add_to_variant(part, changes, caller.cloned())?;
+            if !combined.is_empty() || caller != owner {
+                self.add_to_variant(part, combined, caller.cloned())?;
             }
         }
         Ok(())
@@ -154,10 +166,8 @@ impl Workload {
     pub fn parameters_of(&self, index: u32, variant: Option<u32>) -> Parameters {
         let written = self.spec.array.as_ref().and_then(|array| array.parameters.get(index as usize));
         let mut parameters = written.cloned().unwrap_or_default();
-        for (name, value) in self.changes_of(variant).into_iter().flat_map(|changes| &changes.env) {
-            if let Some(parameter) = parameters.get_mut(name) {
-                parameter.clone_from(value);
-            }
+        if let Some(changes) = self.changes_of(variant) {
+            changes.override_parameters(&mut parameters);
         }
         parameters
     }

@@ -42,7 +42,8 @@ impl Tasks {
 
     /// Returns what the indexes beyond the window request, up to the size of the largest gang.
     pub(crate) fn waiting_demand(&self) -> Vec<GroupNeed> {
-        let mut gang = self.spec.gang();
+        // Tasks are created in the order of their indexes, so the next one stands for all.
+        let mut gang = self.spec_of(self.waiting.first().and_then(|index| self.variant_of(index))).gang();
         let members: u32 = gang.iter().map(|group| group.count).sum();
         let tasks = self.startable().min(MAX_MEMBERS / members.max(1));
         gang.iter_mut().for_each(|group| group.count *= tasks);

@@ -1,13 +1,13 @@
 //! `tidewater rerun`: runs an ended workload again, as a copy or in its place, or the failed tasks of an array.
 
-use protocol::api::WorkloadObject;
 use protocol::api::reasons::Grouped;
+use protocol::api::{TaskState, WorkloadObject};
 use protocol::code::DIGEST_PREFIX;
 use protocol::ids::{WorkloadKey, WorkloadName};
 use protocol::workload::IndexSet;
 use protocol::workload::SpecChanges;
 use tidewater_client::RerunTasks;
-use tidewater_client::{Client, Entry};
+use tidewater_client::{Client, Entry, TaskQuery};
 
 use super::changes::{Inputs, Members};
 use super::submit::code;
@@ -86,7 +86,11 @@ pub async fn run(mut args: Args, global: &Global, out: &Out) -> anyhow::Result<(
     args.replace |= args.name.take_if(|name| *name == NameArg::Exact(key.name.clone())).is_some();
     let has_tasks = old.spec.array.is_some() || (tasks_of(&old).is_some() && !args.replace);
     let mut since = None;
+    let mut logs = args.follow.then(wait::Logs::default);
     if args.index.is_some() || (has_tasks && args.name.is_none()) {
+        if let Some(logs) = &mut logs {
+            logs.indexes = Some(unsuccessful_tasks(&client, &key, args.index.as_ref()).await?);
+        }
         rerun_tasks(&client, &key, args.index, changes, out).await?;
     } else {
         let may_block_others = phase_of(&old) != "Succeeded" && !args.replace && args.name.is_none();
@@ -99,14 +103,28 @@ pub async fn run(mut args: Args, global: &Global, out: &Out) -> anyhow::Result<(
         submitted.warnings.iter().for_each(|warning| out.warn(&format!("{}: {warning}", key.name)));
         let outcome = if args.replace { "runs again" } else { "created" };
         out.object(&submitted.workload, || format!("workload/{} {outcome}\n", key.name))?;
+        if submitted.workload.spec.array.is_some() {
+            out.note("The copy is of the array as it was submitted, without changes from reruns of its tasks.");
+        }
         if may_block_others {
             out.note(&format!("This copy starts nothing that depends on {}: --replace does.", args.workload));
         }
     }
     if args.wait || args.follow {
-        wait::until_ended(&client, &[key], since.as_deref(), args.follow, out).await?;
+        wait::until_ended(&client, &[key], since.as_deref(), logs, out).await?;
     }
     Ok(())
+}
+
+/// Returns the tasks among these that have yet to succeed. The old logs of the others would look like new runs.
+async fn unsuccessful_tasks(client: &Client, key: &WorkloadKey, among: Option<&IndexSet>) -> anyhow::Result<IndexSet> {
+    let mut pages = client.tasks(key, &TaskQuery { state: None, indexes: among.cloned() });
+    let mut ranges = vec![];
+    while let Some(page) = pages.next().await? {
+        let tasks = page.items.iter().filter(|task| task.state != TaskState::Succeeded);
+        ranges.extend(tasks.map(|task| task.index..=task.index));
+    }
+    Ok(IndexSet::from_ranges(ranges))
 }
 
 async fn rerun_tasks(
@@ -137,7 +155,7 @@ fn copy(old: WorkloadObject, name: Option<NameArg>, changes: &SpecChanges) -> Re
     if let Some(name) = name {
         name.apply(&mut entry);
     }
-    changes.apply(&mut entry.workload.spec).map_err(|error| Failure::input(error.to_string()))?;
+    changes.apply_to_copy(&mut entry.workload.spec).map_err(|error| Failure::input(error.to_string()))?;
     entry.workload.metadata.note_commit(changes);
     entry.assign_uid();
     Ok(entry)

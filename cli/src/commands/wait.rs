@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use protocol::api::WorkloadObject;
 use protocol::ids::WorkloadKey;
-use protocol::workload::Controls;
+use protocol::workload::{Controls, IndexSet};
 use tidewater_client::ClientError;
 use tidewater_client::{Change, Client, Scope, default_namespace};
 use tokio::sync::Notify;
@@ -39,17 +39,24 @@ fn key_of(object: &WorkloadObject) -> WorkloadKey {
     WorkloadKey { namespace, name: object.metadata.name.clone() }
 }
 
+/// The logs that are printed during a wait.
+#[derive(Default)]
+pub struct Logs {
+    /// Selects tasks of an array; by default all.
+    pub indexes: Option<IndexSet>,
+}
+
 /// Waits until all workloads have ended. Fails unless all of them succeeded. `since` is from [`version_before`].
 pub async fn until_ended(
     client: &Client,
     keys: &[WorkloadKey],
     since: Option<&str>,
-    logs: bool,
+    logs: Option<Logs>,
     out: &Out,
 ) -> anyhow::Result<()> {
     let mut lines = StatusLines::new(keys);
     // A reader takes the line with the result for the end of the log.
-    lines.held_back = (logs && keys.len() == 1).then(Cell::default);
+    lines.held_back = (logs.is_some() && keys.len() == 1).then(Cell::default);
     let over = Notify::new();
     let status = async {
         let results = results(client, keys, since, &lines, out).await;
@@ -60,7 +67,7 @@ pub async fn until_ended(
         let several = keys.len() > 1;
         let activity = Cell::new(0);
         let all = try_join_all(
-            keys.iter().filter(|_| logs).map(|key| show_logs(client, key, several, &activity, &lines, out)),
+            keys.iter().filter_map(|key| Some(show_logs(client, key, logs.as_ref()?, several, &activity, &lines, out))),
         );
         // The command ends with the workloads, even if a log does not end. But the last output may
         // arrive a little later.
@@ -176,6 +183,7 @@ async fn result_of(client: &Client, object: &WorkloadObject) -> Result<(), Strin
 async fn show_logs(
     client: &Client,
     key: &WorkloadKey,
+    logs: &Logs,
     prefixed: bool,
     activity: &Cell<u32>,
     lines: &StatusLines,
@@ -190,7 +198,8 @@ async fn show_logs(
     let options = LogOptions { from: FirstAttempt::First, worker: None, follow: true, window: Default::default() };
     let shown = match options.read(client, key, &mut write).await {
         Ok(Sequel::Tasks) => {
-            TaskLogs { client, parent: key, options, out, write: write.into(), ended: activity }.all().await
+            let tasks = TaskLogs { client, parent: key, options, out, write: write.into(), ended: activity };
+            tasks.among(logs.indexes.as_ref()).await
         }
         other => other.map(drop),
     };

@@ -54,7 +54,7 @@ pub async fn run(args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
         }
     }
     match args.goal {
-        Goal::Ended => wait::until_ended(&client, &keys, None, false, out).await?,
+        Goal::Ended => wait::until_ended(&client, &keys, None, None, out).await?,
         Goal::Running => {
             for key in &keys {
                 wait::until_running(&client, key, out).await?;

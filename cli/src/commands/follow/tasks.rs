@@ -41,7 +41,13 @@ enum Source {
 impl<W: FnMut(&[u8]) -> anyhow::Result<()>> TaskLogs<'_, W> {
     /// Writes the logs of all tasks, without the indexes that are in the log of their Job.
     pub async fn all(&self) -> anyhow::Result<()> {
-        let own = self.list(None).try_filter(|task| std::future::ready(!ended_in_job(task)));
+        self.among(None).await
+    }
+
+    /// Works like [`Self::all`] for a selection, which may be too scattered for a URL.
+    pub async fn among(&self, indexes: Option<&IndexSet>) -> anyhow::Result<()> {
+        let is_selected = |task: &TaskSummary| indexes.is_none_or(|indexes| indexes.contains(task.index));
+        let own = self.list(None).try_filter(|task| std::future::ready(is_selected(task) && !ended_in_job(task)));
         self.several(own.map_ok(Source::Task)).await
     }
 

@@ -143,7 +143,8 @@ pub async fn run(mut args: Args, global: &Global, out: &Out) -> anyhow::Result<(
     let mut accepted = send::all(&client, &mut workloads, on_rejection, out).await?;
     if waits {
         accepted.retain(|key| !has_jobs || !services.contains(key));
-        return wait::until_ended(&client, &accepted, since.as_deref(), args.follow, out).await;
+        return wait::until_ended(&client, &accepted, since.as_deref(), args.follow.then(wait::Logs::default), out)
+            .await;
     }
     Ok(())
 }

@@ -33,11 +33,12 @@ fails 1 'task 1: ZeroDivisionError' submit --name sweep --parameters trials.csv 
 has "$(submit --name best --depends-on sweep -- true 2>&1)" 'sweep failed'
 has "$(tidewater tasks sweep --state failed)" 'LR=0'
 sed -i 's,1 /,1 +,' work/trial.py
-tidewater rerun sweep --code work --env LR=5
+same "$(tidewater rerun sweep --code work --env LR=5 --follow | grep '^\[')" '[1] 6 $(LR); x'
 tidewater wait best
 same "$(tidewater logs sweep)" $'[0] 1.0 a b\n[1] 6 $(LR); x'
 has "$(tidewater logs "$(tidewater describe sweep --index 1 | grep -o 'sweep-[^ ]*-run1')")" ZeroDivisionError
 [ "$(tidewater describe sweep --index 0 | grep Code:)" != "$(tidewater describe sweep --index 1 | grep Code:)" ]
+has "$(tidewater rerun sweep --name copy --env LR=4 --follow)" '[1] 0.25'
 "#;
 
 /// A rerun with new code releases the later stages, and the failed run keeps its log.
@@ -47,6 +48,7 @@ pub fn survive_a_bug(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     laptop.run(PIPELINE)?;
     laptop.run(SWEEP)?;
     laptop.run(super::setup::BATCH)?;
+    laptop.run(super::setup::PIP)?;
     dev.program.terminate()?;
     Ok(TestResult::Passed)
 }

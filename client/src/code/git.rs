@@ -33,3 +33,9 @@ pub(super) fn commit(directory: &Path, has_untracked_files: bool) -> Option<Stri
     let suffix = if has_untracked_files || !changes.is_empty() { "-dirty" } else { "" };
     Some(format!("{}{suffix}", hash.trim()))
 }
+
+/// Returns the path of a repository's own ignore file, which is not part of its commits.
+pub(super) fn exclude_file(repository: &Path) -> Option<PathBuf> {
+    let path = git(repository, &["rev-parse", "--git-path", "info/exclude"]).ok()?;
+    Some(repository.join(OsStr::from_bytes(path.trim_ascii_end())))
+}

@@ -8,7 +8,7 @@ use std::sync::mpsc;
 
 use ignore::DirEntry;
 use ignore::WalkBuilder;
-use ignore::gitignore::Gitignore;
+use ignore::gitignore::{Gitignore, GitignoreBuilder};
 
 use super::PackError;
 use super::git;
@@ -70,6 +70,7 @@ pub(super) fn walk(root: &Path) -> Result<Listing, PackError> {
         let is_skipped = is_generated(entry) && !own_rules.matched(entry.path(), true).is_whitelist();
         !(is_skipped && skip.send(path.to_owned()).is_ok())
     })?;
+    apply_submodule_excludes(root, &mut entries);
     let mut listing = Listing { entries: vec![], skipped: skipped.try_iter().collect(), commit: None, git_error: None };
     listing.skipped.sort();
 
@@ -86,6 +87,25 @@ pub(super) fn walk(root: &Path) -> Result<Listing, PackError> {
     }
     listing.entries = entries.into_iter().map(|(path, metadata)| Found { path, metadata }).collect();
     Ok(listing)
+}
+
+/// Removes the entries that a submodule's `info/exclude` names. The `ignore` crate doesn't find that file.
+fn apply_submodule_excludes(root: &Path, entries: &mut BTreeMap<PathBuf, Metadata>) {
+    let (own_rules, _) = Gitignore::new(root.join(IGNORE_FILE));
+    let enclosing = root.ancestors().find(|folder| folder.join(".git").exists()).map(Path::to_owned);
+    let inner = entries.iter().filter(|(_, metadata)| metadata.is_dir()).map(|(path, _)| root.join(path));
+    for submodule in Vec::from_iter(inner.chain(enclosing).filter(|folder| folder.join(".git").is_file())) {
+        let Some(file) = git::exclude_file(&submodule) else { continue };
+        let mut builder = GitignoreBuilder::new(&submodule);
+        builder.add(file);
+        let Some(excludes) = builder.build().ok().filter(|excludes| !excludes.is_empty()) else { continue };
+        entries.retain(|path, metadata| {
+            let path = root.join(path);
+            !path.starts_with(&submodule)
+                || own_rules.matched_path_or_any_parents(&path, metadata.is_dir()).is_whitelist()
+                || !excludes.matched_path_or_any_parents(&path, metadata.is_dir()).is_ignore()
+        });
+    }
 }
 
 /// Returns true for an environment or a cache. Those are large, and only work on the machine that made them.

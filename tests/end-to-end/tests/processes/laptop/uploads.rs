@@ -29,6 +29,11 @@ compare() {
 }
 compare all . ' with uncommitted changes'
 compare part src ''
+# As in a submodule, .git is a file here.
+git init --quiet --separate-git-dir ../module.git module
+echo secret >../module.git/info/exclude && touch module/{public,secret}
+compare module . ' with uncommitted changes'
+same "$(submit --dry-run --code module -- true 2>&1 | sed -n 's/^  //p')" public
 submit --code . --wait -- cat link src/data/loader.py
 "#;
 

@@ -72,6 +72,12 @@ fn translate(name: &str, value: &str, all: &[(String, String)]) -> Option<Vec<St
         "--gres" => return gpus(value.strip_prefix("gpu")?.trim_start_matches(':'), 1),
         "--gpus-per-node" => return gpus(value, 1),
         "--gpus" | "-G" => return gpus(value, nodes),
+        "--gpus-per-task" => {
+            let (model, count) = value.split_once(':').unwrap_or(("", value));
+            return gpus(&format!("{model}:{}", tasks_per_node.unwrap_or(1).checked_mul(count.parse().ok()?)?), 1);
+        }
+        "--dependency" | "-d" if value.starts_with("afterok:") => ("--depends-on", "NAME".to_owned()),
+        "--dependency" | "-d" if value.starts_with("afterany:") => ("--after-any", "NAME".to_owned()),
         "--nodes" | "-N" => ("--count", value.parse::<u32>().ok()?.to_string()),
         "--cpus-per-task" | "-c" => {
             ("--cpu", tasks_per_node.unwrap_or(1).checked_mul(value.parse().ok()?)?.to_string())
@@ -128,8 +134,8 @@ mod tests {
             ("-N2 -G a100:16 -t 2-12 # two nodes", "--count 2 --gpus 8 --gpu A100 --time-limit 2d12h"),
             ("--mem 32GB -t 1:30 -J My_Job", "--memory 32Gi --time-limit 1m30s --name my-job-"),
             (
-                "-c 4 --exclusive --ntasks-per-node=8",
-                "--cpu 32; there is no direct equivalent of --exclusive, --ntasks-per-node",
+                "-c 4 --gpus-per-task=1 -d afterok:7 --exclusive --ntasks-per-node=8",
+                "--cpu 32 --gpus 8 --depends-on NAME; there is no direct equivalent of --exclusive, --ntasks-per-node",
             ),
         ] {
             assert_eq!(

@@ -45,7 +45,8 @@ impl Client {
         {
             return Some(format!("{}; task {index}: {}", status.message, task.message));
         }
-        Some(status.message.clone())
+        // Callers have named the phase already.
+        Some(status.message.trim_start_matches("cancelled: ").to_owned())
     }
 
     /// Waits like [`Client::wait`], but also returns once the workload meets a condition. Brief states may be missed.

@@ -266,7 +266,9 @@ fn placements(status: &WorkloadStatus, out: &Out) -> String {
 
 /// Formats the lines of the log that explain the failure of the last attempt.
 fn quoted_log(status: &WorkloadStatus, out: &Out) -> String {
-    let Some(log) = status.attempts.last().and_then(|last| failure::quoted_log(&last.state)) else {
+    let log = status.attempts.last().and_then(|last| failure::quoted_log(&last.state));
+    // The message of an older server quotes the log itself.
+    let Some(log) = log.filter(|_| failure::quoted_log(&status.message).is_none()) else {
         return String::new();
     };
     format!("\n{}\n  {}\n", out.heading("From the end of its log:"), log.replace('\n', "\n  "))

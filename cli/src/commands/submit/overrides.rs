@@ -31,6 +31,7 @@ impl Basics {
     /// Sets the fields of workloads, gives them their uids, and fails if that makes one invalid.
     pub fn apply(&self, inline: &Inline, entries: &mut [Entry]) -> anyhow::Result<()> {
         let changes = self.inputs.changes()?;
+        let is_single = entries.len() == 1;
         for entry in entries {
             if let Some(name) = &self.name {
                 name.apply(entry);
@@ -44,6 +45,9 @@ impl Basics {
             inline.apply(spec)?;
             // The reader has checked a file's workloads, and that is slow for a manifest.
             let problems = if *spec == before { vec![] } else { spec.problems() };
+            if is_single && !problems.is_empty() {
+                return Err(Failure::Input(problems.iter().map(SpecError::to_string).collect()).into());
+            }
             refuse(entry, &problems)?;
         }
         Ok(())

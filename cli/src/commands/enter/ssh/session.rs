@@ -52,11 +52,11 @@ async fn read_start(reader: &mut ChannelReadHalf) -> Option<Start> {
                 command.push(format!("TERM={term}"));
                 terminal = Some(size(col_width, row_height));
             }
-            ChannelMsg::SetEnv { variable_name: name, variable_value: value, .. } => {
-                // Most clients send their locale, which few images have.
-                if is_variable_name(&name) && name != "LANG" && !name.starts_with("LC_") {
-                    command.push(format!("{name}={value}"));
-                }
+            // Most clients send their locale, which few images have.
+            ChannelMsg::SetEnv { variable_name: name, variable_value: value, .. }
+                if is_variable_name(&name) && name != "LANG" && !name.starts_with("LC_") =>
+            {
+                command.push(format!("{name}={value}"));
             }
             ChannelMsg::RequestShell { .. } => break None,
             ChannelMsg::Exec { command, .. } => break Some(String::from_utf8_lossy(&command).into_owned()),

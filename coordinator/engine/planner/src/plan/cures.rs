@@ -101,9 +101,11 @@ pub(super) fn rerun_blocker(state: &State, workload: &Workload) -> Option<String
             let last = array.indexes.ranges().last().map_or(0, |range| *range.end());
             format!("run the cancelled tasks of {name} again: `tidewater rerun {argument} --index 0-{last}`")
         }
-        Some(_) => format!("run the failed tasks of {name} again: `tidewater rerun {argument}`"),
+        Some(_) => {
+            format!("run the failed tasks of {name} again: `tidewater rerun {argument}`, with --code for new code")
+        }
         None if state.find(&key).is_none() => format!("submit {name}, or cancel this workload"),
-        None => format!("run {name} again: `tidewater rerun {argument} --replace`"),
+        None => format!("run {name} again: `tidewater rerun {argument} --replace`, with --code for new code"),
     })
 }
 

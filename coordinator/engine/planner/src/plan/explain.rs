@@ -1,6 +1,7 @@
 //! Explains a workload's state in any phase: the answer to `why`.
 
 use itertools::Itertools;
+use protocol::api::REPLACED_ANNOTATION;
 use protocol::api::reasons::failure_text;
 use protocol::control::{AttemptState, StopCause};
 use protocol::ids::{UnixMs, WorkloadKey};
@@ -68,16 +69,17 @@ pub fn explain_workload(
             waiting
                 .as_ref()
                 .filter(|waiting| waiting.cause == WaitCause::Impossible)
-                .and_then(|_| oversized_member(state, capacity, &workload.spec)),
+                .and_then(|waiting| oversized_member(state, capacity, &workload.spec, &waiting.candidates)),
+            time_limit(workload, now).filter(|_| workload.phase == Phase::Failed),
             Some(budget.map_or_else(|| summary(workload, waiting.as_ref(), now), |budget| format!("queued: {budget}"))),
             waiting.as_ref().and_then(|waiting| growth(state, (capacity, memory), workload, waiting, now)),
             awaited_victims(state, workload, now).filter(|_| !awaits_others(waiting.as_ref())),
             time_left(workload, now),
-            time_limit(workload, now),
+            time_limit(workload, now).filter(|_| workload.phase != Phase::Failed),
             topology_wait(workload, waiting.as_ref(), now),
             waiting.as_ref().and_then(|_| unnamed_models(state, &workload.spec)),
             restarted(workload),
-            workload.cancel_reason().map(ToString::to_string),
+            workload.cancel_reason().filter(|_| workload.phase != Phase::Cancelled).map(ToString::to_string),
             workload.explain_refusals(now),
             workload.explain_additions(),
             size(workload, now),
@@ -94,11 +96,8 @@ pub fn explain_workload(
                 vec!["remove its placement.sameClusterAs: that names an array, which has no single cluster".into()]
             }
             Some(waiting) => {
-                let cures = rerun_blocker(state, workload)
-                    .into_iter()
-                    .chain(cures(waiting, now))
-                    .chain(consolidation(memory, workload, now));
-                cures.chain(resume(workload)).dedup().collect()
+                let cures = rerun_blocker(state, workload).map_or_else(|| cures(waiting, now), |rerun| vec![rerun]);
+                cures.into_iter().chain(consolidation(memory, workload, now)).chain(resume(workload)).collect()
             }
             None if is_held && workload.spec.is_scaled_to_zero() => vec!["scale it up: it asks for 0 pods".into()],
             None if is_held => vec![release(state.parent_of(&workload.key).unwrap_or(workload))],
@@ -193,6 +192,7 @@ fn summary(workload: &Workload, waiting: Option<&Waiting>, now: UnixMs) -> Strin
         Phase::Running => at(attempt, "is running with all its members"),
         Phase::Draining => draining(workload),
         Phase::Unknown => unknown(workload),
+        Phase::Cancelled if let Some(reason) = workload.cancel_reason() => format!("it was {reason}"),
         Phase::Cancelled if attempt.is_none() => "it was cancelled before it was placed".into(),
         Phase::Cancelled => format!("it was cancelled; {}", at(attempt, &word(attempt))),
     }
@@ -344,13 +344,17 @@ pub(super) fn after_failure(workload: &Workload) -> Vec<String> {
         Some(_) => format!("see which tasks have failed, and why: `tidewater tasks {name} --state failed`"),
         None => format!("read its log: `tidewater logs {name}`"),
     };
+    if workload.metadata.as_ref().is_some_and(|metadata| metadata.annotations.contains_key(REPLACED_ANNOTATION)) {
+        return vec![inspect];
+    }
+    let flags = if workload.timed_out().is_some() { "a longer --time-limit" } else { "--code, --env or --memory" };
     let target = match workload.task.as_ref().zip(workload.parent_key()) {
         Some((task, _)) if task.is_job_index => return vec![inspect],
         Some((task, array)) => format!("{} --index {}", key_argument(&array), task.index),
         None if workload.spec.array.is_some() => name,
         None => format!("{name} --replace"),
     };
-    vec![inspect, format!("fix the cause, and try again: `tidewater rerun {target}`, with --code, --env or --memory")]
+    vec![inspect, format!("fix the cause, and try again: `tidewater rerun {target}`, with {flags}")]
 }
 
 fn word(attempt: Option<&Attempt>) -> String {

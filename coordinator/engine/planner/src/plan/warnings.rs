@@ -17,7 +17,7 @@ use crate::placement::zones::needs_one_zone;
 use crate::requirements::Requirements;
 use crate::requirements::unmet_requirement;
 use crate::state::State;
-use crate::state::reasons::Candidate;
+use crate::state::reasons::{Candidate, Obstacle};
 
 /// Returns what the submitter should know, such as that no cluster could hold the gang even if it
 /// were empty.
@@ -31,7 +31,7 @@ pub fn warnings(state: &State, capacity: &Capacity, spec: &WorkloadSpec) -> Vec<
     }));
     if let Some(candidates) = permanent_obstacles(state, capacity, spec) {
         let obstacles: Vec<String> = candidates.iter().map(ToString::to_string).collect();
-        let obstacles = oversized_member(state, capacity, spec).unwrap_or_else(|| obstacles.join("; "));
+        let obstacles = oversized_member(state, capacity, spec, &candidates).unwrap_or_else(|| obstacles.join("; "));
         warnings.push(format!("no cluster could hold it, even empty ({obstacles}): it waits until one can"));
         warnings.extend(unnamed_models(state, spec));
     }
@@ -71,7 +71,13 @@ pub(crate) fn permanent_obstacles(state: &State, capacity: &Capacity, spec: &Wor
 }
 
 /// Names the resource of which a member needs more than any node has, with the size of the largest node.
-pub(super) fn oversized_member(state: &State, capacity: &Capacity, spec: &WorkloadSpec) -> Option<String> {
+pub(super) fn oversized_member(
+    state: &State,
+    capacity: &Capacity,
+    spec: &WorkloadSpec,
+    candidates: &[Candidate],
+) -> Option<String> {
+    candidates.iter().find(|candidate| matches!(candidate.obstacle.as_deref(), Some(Obstacle::TooSmall { .. })))?;
     let grown = autoscaling::is_configured(state).then(|| PossibleFleet::for_spec(state, capacity, spec));
     let clusters = &grown.as_ref().map_or(capacity, |fleet| &fleet.capacity).clusters;
     spec.gang().iter().find_map(|need| {

@@ -449,8 +449,7 @@ impl World {
         if let Some(avoided) = why.decision.as_ref().and_then(|d| d.despite) {
             writeln!(output, "an exception, because {avoided}").unwrap();
         }
-        let what = if why.phase == engine::Phase::Queued { "starts when" } else { "settled when" };
-        why.cures.iter().for_each(|c| writeln!(output, "{what} {c}").unwrap());
+        why.cures.iter().for_each(|c| writeln!(output, "you can {c}").unwrap());
         output
     }
 

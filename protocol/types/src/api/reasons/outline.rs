@@ -24,7 +24,8 @@ impl Explanation {
         // An array's counts come before the reason why its next task waits.
         let of_task = |clause: &String| clause.starts_with("task ") && self.waiting.is_some();
         let headline = clauses.remove(clauses.iter().position(of_task).unwrap_or(0));
-        Outline { headline, details: clauses }
+        let details = clauses.iter().map(|clause| clause.trim_start_matches("queued: ").to_owned()).collect();
+        Outline { headline, details }
     }
 }
 

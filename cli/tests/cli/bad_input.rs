@@ -51,7 +51,7 @@ fn get_nodes_requires_cluster_and_rejects_watch() {
 fn unknown_field_error_suggests_closest_match() {
     assert_eq!(
         with("  batch:", "  prioritty: 3\n  batch:"),
-        "error: m.yaml:5:3: spec.prioritty: unknown field: did you mean priority? (known here: pool, priority, preemptible, ray, spark, batch, manifest, placement, data, retries, env, workingDir, dependsOn, expectedDuration, checkpointInterval, idleTimeout, ttlAfterFinished, onClusterLoss, failoverAfter, secrets, tokens, objects, gracePeriod, volumes, podTemplate, array, timeLimit, hold, schedule, code)\n"
+        "error: m.yaml:5:3: spec.prioritty: unknown field: did you mean priority? (known here: pool, priority, preemptible, ray, spark, batch, manifest, placement, data, retries, env, workingDir, dependsOn, expectedDuration, checkpointInterval, idleTimeout, ttlAfterFinished, onClusterLoss, failoverAfter, secrets, tokens, objects, gracePeriod, volumes, podTemplate, array, timeLimit, hold, schedule, code, setup)\n"
     );
     assert_eq!(
         with("cpu: 1", "cpus: 1"),
@@ -87,8 +87,8 @@ fn missing_field_error_suggests_value() {
 #[test]
 fn invalid_quantity_error_shows_examples() {
     assert_eq!(
-        with("1Gi", "1GB"),
-        "error: m.yaml:8:34: spec.batch.groups[0].memory: \"1GB\" is not an amount of memory: write a number and its unit, such as 512Mi, 16Gi or 1Ti\n"
+        with("1Gi", "1gig"),
+        "error: m.yaml:8:34: spec.batch.groups[0].memory: \"1gig\" is not an amount of memory: write a number and its unit, such as 512Mi, 16Gi or 1Ti\n"
     );
     assert_eq!(
         with("cpu: 1", "cpu: lots"),
@@ -189,11 +189,11 @@ fn non_manifest_files_give_one_line_errors() {
 
 #[test]
 fn every_invalid_document_is_reported() {
-    let second = GOOD.replace("name: good", "name: second").replace("1Gi", "1GB");
+    let second = GOOD.replace("name: good", "name: second").replace("1Gi", "1gig");
     let third = GOOD.replace("name: good", "name: third").replace("cpu: 1", "cpu: x");
     assert_eq!(
         problems(format!("{GOOD}---\n{second}---\n{third}").as_bytes()),
-        "error: m.yaml:17:34: spec.batch.groups[0].memory: \"1GB\" is not an amount of memory: write a number and its unit, such as 512Mi, 16Gi or 1Ti\n\
+        "error: m.yaml:17:34: spec.batch.groups[0].memory: \"1gig\" is not an amount of memory: write a number and its unit, such as 512Mi, 16Gi or 1Ti\n\
          error: m.yaml:26:23: spec.batch.groups[0].cpu: \"x\" is not an amount of cpu: write cores such as 4, 0.5 or 500m\n"
     );
     assert_eq!(
@@ -243,17 +243,8 @@ fn command_line_arguments_are_validated() {
         "error: spec.batch.groups[0].gpus: 1.5 is not a whole number of GPUs: request a whole number, or a share below 1\n"
     );
     assert!(said(&["submit"]).starts_with("error: nothing to submit: "));
-    assert!(said(&["submit", "-f", "x", "--name", "a", "--", "true"]).contains("cannot be used with"));
+    assert!(said(&["submit", "-f", "x", "--framework", "ray"]).contains("cannot be used with"));
     assert!(said(&["capacity", "--gang", "0"]).contains("0 is not in"));
-    for (args, named) in [
-        (&["--gpus", "3", "--priority", "50", "--", "echo", "hi"][..], &["--gpus", "--priority", "COMMAND"][..]),
-        (&["--gpus", "1", "--gpu", "H100"], &["--gpus", "--gpu <"]),
-        (&["--image", "a"], &["--image"]),
-        (&["--", "echo"], &["COMMAND"]),
-    ] {
-        let told = said(&[&["submit", "-f", "x"], args].concat());
-        assert!(told.contains("cannot be used with") && named.iter().all(|name| told.contains(name)), "{told}");
-    }
     assert!(said(&["get", "-A", "one"]).contains("leave --all-namespaces out"));
     assert!(said(&["get", "Not_A_Name"]).contains("invalid workload name"));
 }

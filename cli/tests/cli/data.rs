@@ -67,8 +67,8 @@ fn apply_rejects_invalid_input_before_sending() {
         ("size: 2048Gi", "size: 0Gi", "standard input:5:3: spec.size: it is 0: set the size of the data, such as 2Ti"),
         (
             "size: 2048Gi",
-            "size: 2TB",
-            "\"2TB\" is not an amount of data: write a number and its unit, such as 800Gi or 2Ti",
+            "size: 2tera",
+            "\"2tera\" is not an amount of data: write a number and its unit, such as 800Gi or 2Ti",
         ),
         ("  size: 2048Gi\n", "", "spec.size: it is missing: write a number and its unit"),
         ("regions:", "region:", "spec.region: unknown field: did you mean regions?"),

@@ -121,13 +121,41 @@ async fn replaced_archived_workload_is_found_by_name_and_label() {
 
     let request = json!({"replace": true, "uid": Uid(10), "changes": {"env": {"A": "b"}}});
     for code in [201, 200] {
-        let answer = api.ask("POST", &format!("{WORKLOADS}/prep/copy"), &[("content-type", "application/json")], &request.to_string()).await;
+        let answer = api
+            .ask(
+                "POST",
+                &format!("{WORKLOADS}/prep/copy"),
+                &[("content-type", "application/json")],
+                &request.to_string(),
+            )
+            .await;
         assert_eq!((answer.code, &answer.json()["spec"]["env"]["A"]), (code, &json!("b")), "{}", answer.body);
     }
     let earlier = api.get(&format!("{WORKLOADS}/prep-run1")).await.json();
     assert_eq!([&earlier["metadata"]["name"], &earlier["status"]["phase"]], ["prep-run1", "Cancelled"]);
-    for (filter, text) in [("label=team%3Da", "2 workloads"), ("label=team%3Db", "0 workloads"), ("user=eve", "0 workloads")] {
+    for (filter, text) in
+        [("label=team%3Da", "2 workloads"), ("label=team%3Db", "0 workloads"), ("user=eve", "0 workloads")]
+    {
         let page = api.get(&format!("/ui/workloads?{filter}")).await.body;
         assert!(page.contains(text), "{filter}: {page}");
+    }
+}
+
+#[tokio::test]
+async fn search_by_label_reads_5000_records_for_a_page() {
+    let core = Core::start();
+    let spec = json!({"batch": {"command": ["true"], "groups": [{"cpu": 1, "memory": "1Gi"}]}});
+    let spec = std::sync::Arc::new(serde_json::from_value::<protocol::workload::WorkloadSpec>(spec).unwrap());
+    let api = serve(&core, Settings::default()).await;
+    for number in 1..=5_001 {
+        let key = key(&format!("default/w{number}"));
+        let uid = Uid(number);
+        core.handle.propose(Command::Submit { key: key.clone(), uid, spec: spec.clone() }).await.unwrap();
+        core.handle.propose(Command::Cancel { key: key.clone() }).await.unwrap();
+        core.handle.propose(Command::Archive { workloads: vec![(key, uid)] }).await.unwrap();
+        if number >= 5_000 {
+            let page = api.get("/ui/workloads?label=team").await.body;
+            assert_eq!(page.contains("the next one goes on with the search"), number > 5_000, "{page}");
+        }
     }
 }

@@ -171,3 +171,18 @@ async fn array_with_too_many_ranges_is_rejected() {
     assert!(api.post_yaml(&file(10_001)).await.failure(422, "Invalid").contains("separate ranges"));
     assert_eq!(api.post_yaml(&file(10_000)).await.code, 201);
 }
+
+#[tokio::test]
+async fn watch_sends_parameters_only_once() {
+    let core = Core::start();
+    core.handle.propose(Command::RaiseLevel { to: engine::Level::LATEST }).await.unwrap();
+    let api = serve(&core, Settings::default()).await;
+    let sweep = batch("sweep", 1, 0) + "  array: {indexes: '0', parameters: [{MODEL: small}]}\n";
+    assert_eq!(api.post_yaml(&sweep).await.code, 201);
+    let mut watch = api.stream(&format!("{WORKLOADS}?watch=true")).await;
+    assert_eq!(watch.event().await.unwrap()["object"]["spec"]["array"]["parameters"], json!([{"MODEL": "small"}]));
+    assert_eq!(watch.event().await.unwrap()["type"], "BOOKMARK");
+    core.handle.propose(Command::Cancel { key: crate::api_core::key("default/sweep") }).await.unwrap();
+    let event = watch.event().await.unwrap();
+    assert_eq!((&event["type"], &event["object"]["spec"]["array"]["parameters"]), (&json!("MODIFIED"), &Value::Null));
+}

@@ -59,7 +59,7 @@ async fn validation_errors_name_field_and_fix() {
         message.contains("DataLocation \"imagenet\"") && message.contains("set clusters, regions or both"),
         "{message}"
     );
-    let message = post(json!({"size": "2TB", "clusters": ["eu-1"]})).await.failure(400, "BadRequest");
+    let message = post(json!({"size": "2tera", "clusters": ["eu-1"]})).await.failure(400, "BadRequest");
     assert!(message.contains("spec.size") && message.contains("800Gi or 2Ti"), "{message}");
     let message = post(json!({"size": "2Ti", "clusters": ["EU"]})).await.failure(400, "BadRequest");
     assert!(message.contains("spec.clusters"), "{message}");

@@ -72,7 +72,7 @@ fn budget_warns_then_holds_new_work_until_it_renews() {
         explanation.summary,
         "queued: the budget of pool team (80 GPU-hours a day) is used up until 1970-01-02T00:00:00Z"
     );
-    assert_eq!(explanation.cures[0], "the budget renews, in 14h");
+    assert_eq!(explanation.cures[0], "wait until the budget renews, in 14h");
     assert!(world.state.usage(&script::pool("q")).unwrap().pending.is_empty());
     assert_eq!(stops(&world), []);
 

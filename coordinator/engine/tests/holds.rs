@@ -69,7 +69,7 @@ fn held_workload_requests_nothing_and_keeps_its_position() {
     world.submit("a", (2, 8), |spec| spec.hold = true);
     assert!(plan_at(&mut world, 0).is_empty());
     assert!(world.state.usage(&script::pool("default")).unwrap().pending.is_empty());
-    assert_eq!(why(&world, "a").cures, ["a user releases it: `tidewater release a`"]);
+    assert_eq!(why(&world, "a").cures, ["release it: `tidewater release a`"]);
     assert_eq!(world.forecast("a").text, "it is on hold");
     world.submit("b", (2, 8), |_| {});
     set_hold(&mut world, "a", false).unwrap();

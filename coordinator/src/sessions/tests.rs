@@ -530,7 +530,8 @@ fn features_are_recorded_once_the_level_allows_it() {
     };
     state.apply(LogIndex(2), &again, UnixMs(2)).outcome.unwrap();
     sessions.committed(MonotonicMs(3), &again, vec![]);
-    assert_eq!(state.clusters[&cluster()].info.features, Features::OF_KUBERNETES);
+    let of_level_7 = Features { setup: false, folder_in_code: false, ..Features::OF_KUBERNETES };
+    assert_eq!(state.clusters[&cluster()].info.features, of_level_7);
     assert_eq!(sessions.tick(&state, MonotonicMs(4)), vec![]);
     state.level = Level(8);
     assert_eq!(

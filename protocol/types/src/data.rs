@@ -225,7 +225,7 @@ mod tests {
         let many: Vec<String> = (0..=MAX_COPIES).map(|i| format!("\"c-{i}\"")).collect();
         assert_eq!(fields(&format!("{{\"size\": \"1Gi\", \"clusters\": [{}]}}", many.join(","))), ["spec.clusters"]);
         assert!(spec(r#"{"clusters": ["eu-1"]}"#).is_err(), "the size is always said");
-        assert!(spec(r#"{"size": "2TB", "clusters": ["eu-1"]}"#).unwrap_err().to_string().contains("800Gi or 2Ti"));
+        assert!(spec(r#"{"size": "2tera", "clusters": ["eu-1"]}"#).unwrap_err().to_string().contains("800Gi or 2Ti"));
         assert!(spec(r#"{"size": "99999999999Pi", "clusters": ["eu-1"]}"#).is_err(), "too much to count");
     }
 }

@@ -120,7 +120,11 @@ impl ReplicaProcess {
             Err(cause) => return vec![cause.to_string()],
         };
         let missing = all.iter().zip(records).filter(|((key, archived), record)| {
-            record.as_ref().is_none_or(|workload| (&workload.key, workload.uid) != (*key, archived.uid))
+            // The record of an earlier run may have been written before a rerun took its name.
+            record.as_ref().is_none_or(|workload| {
+                let is_earlier_run = key.to_string().starts_with(&format!("{}-run", workload.key));
+                workload.uid != archived.uid || !(workload.key == **key || is_earlier_run)
+            })
         });
         missing.map(|((key, _), _)| key.to_string()).collect()
     }

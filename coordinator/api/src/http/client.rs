@@ -96,7 +96,7 @@ mod tests {
             ("/?watch=true&labelSelector=&fieldSelector=metadata.name%3Da", &[], Client::Other),
             ("/?", &[("user-agent", "curl/8.5.0")], Client::Other),
             ("/", &[("user-agent", "tidewater/0.2.0 (labels)")], Client::PreviousCli),
-            ("/", &[("user-agent", "tidewater/0.3.0 (labels)")], Client::Other),
+            ("/", &[("user-agent", "tidewater/0.3.0 (labels)")], Client::Level7Cli),
             ("/", &[("user-agent", "tidewater/0.1.0")], Client::EarlierCli),
         ] {
             let request =

@@ -22,7 +22,10 @@ const CLIENTS: [(&str, &str); 3] =
     [("curl", "curl/8.5.0"), ("cli-0.1.0", "tidewater/0.1.0"), ("kubectl", "kubectl/v1.34.3")];
 
 /// Intended changes since 0.2.0, other than added fields: a text of the recording, and its replacement.
-const INTENDED_CHANGES: &[(&str, &str)] = &[];
+const INTENDED_CHANGES: &[(&str, &str)] = &[(
+    "even empty (east: too small: group workers needs 1 member; even empty, it fits only 0)",
+    "even empty (each member of group workers needs 999 cores, but the largest suitable node has 64)",
+)];
 
 /// Writes each request, followed by a line for each distinct response.
 async fn record(server: &Served) {

@@ -90,7 +90,7 @@ fn expected(route: &Route) -> (&'static str, Object) {
         ("GET", "/retention" | "/warnings") => ("viewer", Object::Shared),
         ("GET", "/usage" | "/budgets" | "/capacity/history" | "/top") => ("viewer", Object::Shared),
         ("GET", "/ui/submit") => ("submitter", Object::Shared),
-        ("GET", "/ui/logs/{namespace}" | "/ui/tasks/{namespace}") => ("viewer", Object::Workload),
+        ("GET", "/ui/logs" | "/ui/tasks") => ("viewer", Object::Workload),
         ("GET", view) if view.starts_with("/ui/") => ("viewer", Object::Shared),
         ("GET", "/console.js") => ("", Object::Own),
         ("GET", "…/workloadkinds") => ("viewer", Object::Shared),
@@ -128,7 +128,9 @@ fn expected(route: &Route) -> (&'static str, Object) {
         (_, "…/W/{name}/exec" | "…/W/{name}/attach" | "…/W/{name}/portforward") => ("admin", Object::Workload),
         ("POST" | "PUT", "/code") => ("submitter", Object::Namespace),
         ("GET", "…/W/{name}/tasks") => ("viewer", Object::Workload),
-        ("POST", "…/W/{name}/rerun" | "…/W/{name}/copy" | "…/W/{name}/tasks/cancel") => ("submitter", Object::Workload),
+        ("POST", "…/W/{name}/rerun" | "…/W/{name}/copy" | "…/W/{name}/tasks/cancel") => {
+            ("submitter", Object::Workload)
+        }
         ("POST", "…/W/{name}/forget" | "…/W/{name}/resume") => ("operator", Object::Workload),
         ("GET", "/metrics" | "/restored" | "/upgrade" | "/revocations") | ("POST", "/whatif") => {
             ("viewer", Object::Everything)

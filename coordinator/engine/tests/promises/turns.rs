@@ -59,7 +59,7 @@ fn pools_take_turns_and_stay_level() {
 fn why_and_forecast_name_the_time_of_a_turn() {
     let mut world = two_rivals("", "saves=600000");
     let Explanation { summary, cures, .. } = world.why("of-b");
-    assert!(cures.iter().any(|cure| cure.starts_with("its pool gets a turn, in 7h 59m")), "{cures:?}");
+    assert!(cures.iter().any(|cure| cure.starts_with("wait until its pool gets a turn, in 7h 59m")), "{cures:?}");
     assert!(summary.contains("it gets a turn at 1970-01-01T08:00"), "{summary}");
     let forecast = world.forecast("of-b");
     world.run_long(9 * HOUR);

@@ -366,6 +366,11 @@ fn ends(workload: &Workload, command: &Command, before: &State) -> bool {
 fn check_views(state: &State) -> Check {
     let mut queued: Vec<&Workload> = state.workloads().filter(|w| w.phase == Phase::Queued).collect();
     queued.sort_by_key(|w| (-i64::from(w.spec.priority), w.submitted_at.0 + late_ms(state, w), w.order));
+    queued.sort_by_key(|workload| workload.blocked_by.as_ref().map(|_| workload.order));
+    if state.level >= engine::Level(8) {
+        let is_current = |workload: &&Workload| workload.blocked_by.as_deref() == state.blocker(workload).as_ref();
+        ensure!(queued.iter().all(is_current), "the recorded blocker of a workload is out of date");
+    }
     let queue: Vec<&WorkloadKey> = state.waiting().collect();
     ensure!(
         queue == queued.iter().map(|w| &w.key).collect::<Vec<_>>(),

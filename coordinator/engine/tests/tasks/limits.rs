@@ -21,7 +21,7 @@ impl World {
         set_hold(&mut self.cluster, NAME, true).unwrap();
         self.confirm_stops();
         assert_eq!(self.plan_after(86_400), 0);
-        assert_eq!(why(&self.cluster, NAME).cures, ["a user releases it: `tidewater release sweep`"]);
+        assert_eq!(why(&self.cluster, NAME).cures, ["release it: `tidewater release sweep`"]);
         set_hold(&mut self.cluster, NAME, false).unwrap();
     }
 

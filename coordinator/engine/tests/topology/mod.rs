@@ -112,7 +112,7 @@ fn required_rack_is_awaited_and_explained() {
     place(&mut world, "two", gang(15, json!({})));
     assert_eq!(place(&mut world, "job", gang(16, json!({"require": "rack"}))), [""; 0]);
     let why = why(&world, "job");
-    assert!(why.contains("needs 16 nodes in one rack; the best has 14; 4 more used by running attempts"), "{why}");
+    assert!(why.contains("needs 16 nodes in one rack; the best has 14; 4 more used by running workloads"), "{why}");
     world.report("one", protocol::control::AttemptState::Succeeded);
     let nodes = &world.plan().bindings[0].placement[0].nodes;
     assert!(nodes.len() == 16 && nodes.iter().all(|share| share.node.as_str().starts_with("aa")));
@@ -208,7 +208,7 @@ fn best_rack_is_one_that_is_large_enough() {
     place(&mut world, "other", gang(3, json!({})));
     place(&mut world, "job", gang(4, json!({"require": "rack"})));
     let why = why(&world, "job");
-    assert!(why.contains("the best has 1; 3 more used by running attempts"), "{why}");
+    assert!(why.contains("the best has 1; 3 more used by running workloads"), "{why}");
 }
 
 #[test]

@@ -9,7 +9,7 @@ pub fn cancel_selection(story: &Story, tab: &mut Tab) -> anyhow::Result<()> {
     tab.evaluate("document.getElementById('select-all').click()")?;
     tab.press("Cancel")?;
     tab.shows("Cancel 2 workloads?")?;
-    tab.fill("Reason", "<b>wrong</b> & old")?;
+    tab.fill("Reason (optional)", "<b>wrong</b> & old")?;
     tab.loading(|tab| tab.press("Confirm"))?;
     tab.open(&story.url("/ui/workloads?phase=Cancelled"))?;
     tab.shows("2 workloads")?;

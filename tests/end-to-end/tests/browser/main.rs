@@ -79,7 +79,10 @@ fn dashboard(story: &Story, tab: &mut Tab) -> anyhow::Result<()> {
     tab.screen((1280, 630), false)?;
     tab.open(&story.url("/"))?;
     has(tab, &["GPU 0: held, 93%, 71 GiB", "GPU 3: held, activity unknown", "GPU 6: ghost", "GPU 7: sick"])?;
-    has(tab, &["eu-west", "declared", "/workloads/vision/llama-70b", "Succeeded", "exit code 1"])?;
+    has(
+        tab,
+        &["eu-west", "declared", "/workloads/vision/llama-70b", "Succeeded", "AnalysisException: column user_id"],
+    )?;
     has(tab, &["no cluster has enough free capacity for the whole gang", "group train needs 6 x 8 free H100"])?;
     has(tab, &["no cluster could hold it, even empty", "class=\"live on\""])?;
     // With these, the totals add up to the number of GPUs.

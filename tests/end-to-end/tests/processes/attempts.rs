@@ -156,7 +156,7 @@ pub fn guard_killed(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     let ended = federation.api.until("w", &["Succeeded"], TIMEOUT)?;
     let attempts = attempts(&ended);
     ensure!(attempts.len() == 2, "{}", ended["status"]);
-    ensure!(text(&attempts[0]["state"]).contains("guard was killed"), "{}", attempts[0]);
+    ensure!(text(&attempts[0]["state"]).contains("the process that supervises it was killed"), "{}", attempts[0]);
     ensure!(phase(&ended) == "Succeeded" && ledger.count("start", "w") == 4, "{}", ended["status"]);
     ledger.check(&federation.api.workloads()?)?;
     test_env.until_only(&federation.pids(), Duration::from_secs(30))?;

@@ -28,7 +28,7 @@ pub fn bad_input(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     let cases = [
         ("command: [sleep, \"1\"]", "comand: [sleep, \"1\"]", vec!["bad.yaml:7", "comand", "command"]),
         ("cpu: 1,", "cpu: lots,", vec!["bad.yaml:9", "cpu", "lots"]),
-        ("memory: 1Gi", "memory: 1Gb", vec!["bad.yaml:9", "memory", "1Gb"]),
+        ("memory: 1Gi", "memory: 1gig", vec!["bad.yaml:9", "memory", "1gig"]),
         ("kind: Workload", "kind: Wrokload", vec!["bad.yaml", "Wrokload", "Workload"]),
         ("count: 1", "count: -1", vec!["bad.yaml:9", "count"]),
     ];

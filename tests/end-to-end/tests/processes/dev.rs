@@ -65,7 +65,7 @@ pub fn answers(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     let got = Program::run(by_file, &test_env.path("tmp"))?.with_code(0)?;
     let object: Value = serde_json::from_str(&got.out)?;
     ensure!(phase(&object) == "Succeeded", "{object}");
-    dev.run(test_env, &["why", "hello"])?.with_code(0)?.prints("capacity frame")?;
+    dev.run(test_env, &["why", "hello"])?.with_code(0)?.prints("Choice of the cluster")?;
     dev.run(test_env, &["describe", "hello"])?.with_code(0)?.prints("Succeeded")?;
     dev.run(test_env, &["capacity", "--sku", "H100"])?.with_code(0)?.prints("eu-west-1")?;
     dev.run(test_env, &["clusters"])?.with_code(0)?.prints("us-east-1")?;

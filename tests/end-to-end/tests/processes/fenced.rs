@@ -76,7 +76,7 @@ pub fn moves_once(
     // report that it got a lease.
     wait_for("what it waits for there", TIMEOUT, || {
         let says = federation.api.get(&format!("/explain/default/{NAME}"))?.to_string();
-        Ok(says.contains("permission to start: 0 of 1 guards in its pods have it").then_some(()))
+        Ok(says.contains("permission to start: 0 of 1 containers have it").then_some(()))
     })?;
     ensure!(after >= Duration::from_secs(70), "it was started elsewhere after {:.1} s", after.as_secs_f64());
     // Nobody has changed the remains of the first attempt.

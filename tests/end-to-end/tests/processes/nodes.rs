@@ -205,7 +205,8 @@ pub fn fault(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     let named = "during the attempt these GPUs failed: GPU 0 of node n-1 (XID 79: GPU has fallen off the bus)";
     ensure!(first.contains(named) && first.contains("nfrastructure"), "{first}");
     ensure!(!second.contains("XID") && !second.contains("nfrastructure"), "{second}");
-    command(test_env, &federation, &["why", "hit"])?.prints("attempt 2 in north failed (user, exit code 3)")?;
+    command(test_env, &federation, &["why", "hit"])?
+        .prints("exit code 3, and its log is empty (attempt 2 on north)")?;
 
     // An XID that a program itself causes is reported, but the failure remains the program's own.
     std::fs::remove_file(&go)?;

@@ -112,3 +112,10 @@ fn lost_node_leads_instead_of_the_exception() {
     let message = with_log("node a was lost", "RuntimeError: NCCL timeout");
     assert_eq!(headline(FailureClass::Infrastructure, &message, Some(1)), "node a was lost");
 }
+
+#[test]
+fn start_says_waiting_only_once() {
+    use protocol::api::reasons::wait_text;
+    assert_eq!(wait_text("its code"), "waiting for its code");
+    assert_eq!(wait_text("1 of 2 workers up, waiting for a node"), "1 of 2 workers up, waiting for a node");
+}

@@ -4,6 +4,7 @@ use engine::lifecycle::Phase;
 use engine::reasons::{Grouped, WaitCause, Waiting};
 use engine::state::{Attempt, Cordon, NodeCordons, Stopping, Workload};
 use protocol::api::reasons::failure_text;
+use protocol::api::reasons::wait_text;
 use protocol::control::{AttemptState, GroupPlacement, StopCause};
 use protocol::ids::{ClusterName, NodeName, UnixMs};
 use protocol::resources::Gpus;
@@ -72,7 +73,7 @@ pub fn attempt_state(state: &AttemptState) -> String {
     match state {
         AttemptState::Accepted => "accepted by the agent".into(),
         AttemptState::Starting { waiting_for } if waiting_for.is_empty() => "starting".into(),
-        AttemptState::Starting { waiting_for } => format!("starting: waiting for {waiting_for}"),
+        AttemptState::Starting { waiting_for } => format!("starting: {}", wait_text(waiting_for)),
         AttemptState::Running => "running".into(),
         AttemptState::Succeeded => "succeeded".into(),
         AttemptState::Failed { class, message, exit_code } => {

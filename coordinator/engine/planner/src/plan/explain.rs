@@ -1,6 +1,5 @@
 //! Explains a workload's state in any phase: the answer to `why`.
 
-use itertools::Itertools;
 use protocol::api::REPLACED_ANNOTATION;
 use protocol::api::reasons::failure_text;
 use protocol::control::{AttemptState, StopCause};

@@ -428,7 +428,7 @@ pub fn state_text(state: &AttemptState) -> String {
     match state {
         AttemptState::Accepted => "was accepted".into(),
         AttemptState::Starting { waiting_for } if waiting_for.is_empty() => "is starting".into(),
-        AttemptState::Starting { waiting_for } => format!("is starting, waiting for {waiting_for}"),
+        AttemptState::Starting { waiting_for } => format!("is starting, {}", wait_text(waiting_for)),
         AttemptState::Running => "is running".into(),
         AttemptState::Succeeded => "succeeded".into(),
         AttemptState::Failed { class, message, exit_code } => {
@@ -436,6 +436,15 @@ pub fn state_text(state: &AttemptState) -> String {
             format!("failed ({class}{code}): {}", failure::headline(*class, message, *exit_code))
         }
         AttemptState::Stopped => "was stopped".into(),
+    }
+}
+
+/// Describes the wait of a starting attempt. Agents report either a noun, or a count of members with a whole phrase.
+pub fn wait_text(waiting_for: &str) -> String {
+    if waiting_for.contains(" up, waiting for ") {
+        waiting_for.to_owned()
+    } else {
+        format!("waiting for {waiting_for}")
     }
 }
 

@@ -361,7 +361,7 @@ async fn a_namespace_that_restricts_its_pods(client: &Client) -> anyhow::Result<
     running.runtime.recover().await?;
     running.start(&order).await?;
     // Both pods run, but their guards never start, because kwok runs no containers.
-    let says = |state: &AttemptState| matches!(state, AttemptState::Starting { waiting_for } if waiting_for.contains("0 of 2 guards"));
+    let says = |state: &AttemptState| matches!(state, AttemptState::Starting { waiting_for } if waiting_for.contains("0 of 2 containers"));
     running.until(order.attempt, "its pods are let in", says).await?;
     running.runtime.stop(order.attempt, 30_000).await?;
     ensure!(running.end(order.attempt).await? == AttemptState::Stopped);

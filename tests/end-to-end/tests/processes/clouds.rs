@@ -276,7 +276,7 @@ impl Scenario<'_> {
         set("False")?;
         self.until_printed(&["clusters", "north"], "Sick(AcceleratedHardwareReady=False)")?;
         self.submit(&workload("patient", 8, &["H200"]))?;
-        self.until_printed(&["why", "patient"], "sick GPUs")?;
+        self.until_printed(&["why", "patient"], "faulty GPUs")?;
         ensure!(phase(&self.api.workload("patient")?) == "Queued");
         set("True")?;
         self.pods("patient").map(drop)

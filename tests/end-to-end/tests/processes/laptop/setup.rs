@@ -11,7 +11,7 @@ use crate::environment::TestEnvironment;
 pub const BATCH: &str = r#"
 mkdir -p project/src && echo inside >project/src/file
 small=(--image "${IMAGE:-none}" --cpu 100m --memory 128Mi)
-submit --name ready "${small[@]}" --count 2 --code project --working-dir src --setup 'export SEEN=$(cat file)$RANK' --wait -- printenv SEEN
+submit --name ready "${small[@]}" --count 2 --code project --working-dir src --setup 'export SEEN=$(cat file)$RANK' --wait -- sh -c 'echo $SEEN'
 same "$(tidewater logs ready | sort | xargs)" 'workers-0 | inside0 workers-1 | inside1'
 fails 1 'failed: setup failed: ERROR: no torhc' submit "${small[@]}" --setup 'echo ERROR: no torhc; false' --wait -- true
 fails 1 'failed: RuntimeError: CUDA out of memory' submit "${small[@]}" --wait -- sh -c 'echo RuntimeError: CUDA out of memory; exit 1'

@@ -308,7 +308,7 @@ pub fn full_disk(test_env: &TestEnvironment) -> anyhow::Result<TestResult> {
     )?;
     federation.api.submit(&ledger.workload("after", 1, 1))?;
     laptop.run(
-        r#"eventually prints "north's agent is full" tidewater why after; has "$(tidewater why after)" '0 fit'"#,
+        r#"eventually prints "north's agent is full" tidewater why after; has "$(tidewater why after | tr -s ' ')" 'north 1 0 '"#,
     )?;
     filling.kill();
     std::fs::remove_file(filler)?;

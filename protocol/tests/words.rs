@@ -53,17 +53,9 @@ fn amounts_parse_or_suggest_valid_format() {
         assert_eq!(text.parse::<Quantity>().unwrap().mib(Round::Up), Ok(mib), "as in objects of Kubernetes: {text}");
     }
     assert_eq!("2T".parse(), Ok(DataSize(1_907_349)));
-    for bad in [
-        "16",
-        "16m",
-        "16B",
-        "16K",
-        "99999999999999999P",
-        "18014398509481984Pi",
-        "Gi",
-        "-1Gi",
-        "18446744073709551615Ti",
-    ] {
+    for bad in
+        ["16", "16m", "16B", "16K", "99999999999999999P", "18014398509481984Pi", "Gi", "-1Gi", "18446744073709551615Ti"]
+    {
         assert!(bad.parse::<Memory>().is_err(), "{bad}");
     }
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 use serde_json::json;
 use testbed::{Component, ControlPlane, Image, Images, NodeSettings, Settings, Tool, drivers_may_make_executors, node};
 
-use super::{setup, ssh};
 use super::{Laptop, enter, logs, python};
+use super::{setup, ssh};
 use crate::TestResult;
 use crate::environment::TestEnvironment;
 use crate::fenced;
@@ -115,6 +115,6 @@ pub fn run_the_pipeline(test_env: &TestEnvironment) -> anyhow::Result<TestResult
     laptop.patience = Duration::from_secs(1_200);
     python::run_pipeline(&laptop).map_err(|error| error.context(stage.state()))?;
     laptop.run(JAR)?;
-laptop.run(setup::FRAMEWORKS).map_err(|error| error.context(stage.state()))?;
+    laptop.run(setup::FRAMEWORKS).map_err(|error| error.context(stage.state()))?;
     stage.end()
 }

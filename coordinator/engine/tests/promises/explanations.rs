@@ -83,7 +83,7 @@ fn own_claim_does_not_count_against_a_limit() {
     world.run_until_preemption();
     world.run(1_000);
     let summary = world.why("owner").summary;
-    assert!(summary.contains("limited to 8 gpu and uses 8;"), "{summary}");
+    assert!(summary.contains("limited to 8 gpu and uses 8, and this"), "{summary}");
 }
 
 #[test]

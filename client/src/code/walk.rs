@@ -65,12 +65,13 @@ pub(super) fn walk(root: &Path) -> Result<Listing, PackError> {
 
     // First come the files that no rule ignores.
     let (own_rules, _) = Gitignore::new(root.join(IGNORE_FILE));
+    let filter_rules = own_rules.clone();
     let (skip, skipped) = mpsc::channel();
     let mut entries = collect(root, builder.clone(), move |entry, path| {
-        let is_skipped = is_generated(entry) && !own_rules.matched(entry.path(), true).is_whitelist();
+        let is_skipped = is_generated(entry) && !filter_rules.matched(entry.path(), true).is_whitelist();
         !(is_skipped && skip.send(path.to_owned()).is_ok())
     })?;
-    apply_submodule_excludes(root, &mut entries);
+    apply_submodule_excludes(root, &own_rules, &mut entries);
     let mut listing = Listing { entries: vec![], skipped: skipped.try_iter().collect(), commit: None, git_error: None };
     listing.skipped.sort();
 
@@ -90,8 +91,7 @@ pub(super) fn walk(root: &Path) -> Result<Listing, PackError> {
 }
 
 /// Removes the entries that a submodule's `info/exclude` names. The `ignore` crate doesn't find that file.
-fn apply_submodule_excludes(root: &Path, entries: &mut BTreeMap<PathBuf, Metadata>) {
-    let (own_rules, _) = Gitignore::new(root.join(IGNORE_FILE));
+fn apply_submodule_excludes(root: &Path, own_rules: &Gitignore, entries: &mut BTreeMap<PathBuf, Metadata>) {
     let enclosing = root.ancestors().find(|folder| folder.join(".git").exists()).map(Path::to_owned);
     let inner = entries.iter().filter(|(_, metadata)| metadata.is_dir()).map(|(path, _)| root.join(path));
     for submodule in Vec::from_iter(inner.chain(enclosing).filter(|folder| folder.join(".git").is_file())) {

@@ -9,13 +9,14 @@ const BEST_SHELL: &str = r#"command -v bash >/dev/null && exec bash "$@"; exec s
 /// Returns the words to put before a member's command.
 pub fn command_prefix(setup: &str) -> Vec<String> {
     // The command moves into variables, because scripts that the setup sources would take it for their arguments. A setup
-    // that calls `exit 0` fails too: otherwise the member would succeed without having run its command.
+    // that calls `exit 0` fails too: otherwise the member would succeed without having run its command. All its output goes
+    // to one stream, because a container runtime may log a line of stdout after a later one of stderr.
     let script = format!(
         r#"tidewater_script=$1 tidewater_folder=$PWD tidewater_command=exec; shift
 while [ $# != 0 ]; do eval "tidewater_$#=\$1"; tidewater_command="$tidewater_command \"\$tidewater_$#\""; shift; done
 trap 'code=$?; {{ set +x; }} 2>/dev/null; [ $code != 0 ] || {{ code=1; echo "error: the setup must not call exit" >&2; }}
 echo "{SETUP_FAILED} with exit code $code" >&2; exit $code' EXIT
-set -e; eval "$tidewater_script"; cd "$tidewater_folder"; trap - EXIT
+set -e; eval "$tidewater_script" >&2; cd "$tidewater_folder"; trap - EXIT
 eval "$tidewater_command""#
     );
     ["sh", "-c", BEST_SHELL, "sh", "-c", &script, "setup", setup].map(str::to_owned).into()
@@ -48,6 +49,13 @@ mod tests {
     #[test]
     fn shell_adds_nothing_to_the_cause() {
         for output in run("echo cause >&2; eval false", "true") {
+            assert_eq!(String::from_utf8_lossy(&output.stderr), format!("cause\n{SETUP_FAILED} with exit code 1\n"));
+        }
+    }
+
+    #[test]
+    fn output_and_failure_share_one_stream() {
+        for output in run("echo cause; false", "true") {
             assert_eq!(String::from_utf8_lossy(&output.stderr), format!("cause\n{SETUP_FAILED} with exit code 1\n"));
         }
     }

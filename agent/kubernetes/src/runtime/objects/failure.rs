@@ -218,6 +218,11 @@ pub(super) fn container_failure(pod: &Pod) -> Option<AttemptState> {
     first_failed(pod).map(|(container, end)| exit_failure(pod, container, end))
 }
 
+/// Explains the failure of a pod, or that of its program while a sidecar keeps the pod running.
+pub(crate) fn member_failure(pod: &Pod) -> Option<AttemptState> {
+    pod_failure(pod).or_else(|| container_failure(pod))
+}
+
 /// Returns true if a guard has ended a pod. Its exit code is not the program's then.
 pub(crate) fn was_fenced(pod: &Pod) -> bool {
     failed_containers(pod)

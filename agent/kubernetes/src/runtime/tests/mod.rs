@@ -401,6 +401,7 @@ fn spark_progress_without_operator_follows_pods() {
     };
     assert_eq!(progress(vec![beside(0)]), Progress::Ended(AttemptState::Succeeded));
     assert_eq!(failed(beside(4)).1, Some(4));
+    assert!(failed(beside(4)).2.starts_with("container spark-kubernetes-driver of pod"));
     let mut deleted = driver(exited(143, "Error", at));
     deleted.metadata.deletion_timestamp = serde_json::from_value(json!(at)).unwrap();
     assert_eq!(failed(deleted).0, FailureClass::Infrastructure, "not the program's own failure");

@@ -96,7 +96,7 @@ fn application_outcome(manifests: &Manifests, objects: &AttemptObjects) -> Optio
                 }
                 // The pod's status tells whose failure it is, and the operator saw it before this agent.
                 (_, Some(pod)) if state == "FAILING" && phase(pod) != "Failed" => return None,
-                _ => driver.and_then(failure::pod_failure).unwrap_or_else(|| {
+                _ => driver.and_then(failure::member_failure).unwrap_or_else(|| {
                     failure::failed(FailureClass::User, format!("the Spark application failed: {said}"))
                 }),
             })
@@ -118,8 +118,5 @@ fn driver_outcome(driver: &Pod) -> Option<AttemptState> {
     if (end.is_some() || phase(driver) == "Failed") && is_terminating(driver) && !is_disrupted {
         return Some(failure::infrastructure(format!("pod {name} was deleted by somebody else")));
     }
-    let exited = || {
-        end.map(|end| failure::user(format!("the driver, pod {name}, exited with {}", end.exit_code), end.exit_code))
-    };
-    failure::pod_failure(driver).or_else(exited)
+    if end.is_some() { failure::member_failure(driver) } else { failure::pod_failure(driver) }
 }

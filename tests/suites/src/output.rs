@@ -45,12 +45,20 @@ pub fn is_ignored(line: &str) -> bool {
     line.starts_with("test ") && line.contains(" ... ignored")
 }
 
-/// Returns the start of each failure message in a program's output, for logs that keep only their end.
+/// Returns both ends of each failure message in a program's output, for logs that keep only their end. A script prints
+/// the reason last.
 pub fn failures(output: &str) -> String {
     const LINES: usize = 8;
     const COLUMNS: usize = 400;
     let messages = output.split("\n---- ").skip(1);
-    let lines = messages.flat_map(|message| message.lines().filter(|line| !line.is_empty()).take(LINES));
+    let lines = messages.flat_map(|message| {
+        let lines = message.lines().take_while(|line| *line != "failures:");
+        let mut lines = Vec::from_iter(lines.filter(|line| !line.is_empty()));
+        if lines.len() > 2 * LINES {
+            lines.splice(LINES..lines.len() - LINES, ["…"]);
+        }
+        lines
+    });
     lines.map(|line| format!("    {line:.COLUMNS$}")).collect::<Vec<_>>().join("\n")
 }
 
@@ -60,10 +68,13 @@ mod tests {
 
     #[test]
     fn failures_keep_name_and_reason() {
-        let output = format!("test a ... FAILED\n\n---- a ----\ntimed out\n{}---- b ----\nwrong", "log\n".repeat(50));
+        let output =
+            format!("test a ... FAILED\n\n---- a ----\ntimed out\n{}last\n---- b ----\nwrong", "log\n".repeat(50));
         let failures = failures(&output);
-        assert!(failures.starts_with("    a ----\n    timed out\n") && failures.ends_with("b ----\n    wrong"));
-        assert_eq!(failures.lines().count(), 10);
+        assert!(
+            failures.starts_with("    a ----\n    timed out\n") && failures.ends_with("last\n    b ----\n    wrong")
+        );
+        assert_eq!(failures.lines().count(), 19);
     }
 
     #[test]

@@ -35,6 +35,14 @@ use crate::state::{Attempt, QueueKey, State, Workload};
 /// needless, so it happens just in time to keep the promise that no GPU is idle for 5 s.
 const UNWANTED_MS: u64 = 3_000;
 
+/// The point of a plan at which gangs with claims may start elsewhere.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Moment {
+    /// Only gangs without victims start. None becomes a backfill, because it is not yet known how soon that would be stopped.
+    BeforeQueues,
+    AfterQueues,
+}
+
 pub(super) struct Handovers<'p, 'a> {
     pub(super) cycle: &'p mut Cycle<'a>,
 }
@@ -188,10 +196,10 @@ impl<'a> Handovers<'_, 'a> {
         true
     }
 
-    /// Binds the gangs with or without victims that fit now, although their claims are not free yet.
-    pub(super) fn start_claimants_elsewhere(&mut self, with_victims: bool) {
+    /// Binds the gangs that fit now, although their claims are not free yet.
+    pub(super) fn start_claimants_elsewhere(&mut self, moment: Moment) {
         let is_due = |claim: &ActiveClaim<'_>| {
-            claim.stored.victims.is_empty() != with_victims
+            (claim.stored.victims.is_empty() || moment == Moment::AfterQueues)
                 && claim.stored.unconfirmed.is_empty()
                 && claim.stored.kept_until.is_none()
         };
@@ -214,7 +222,10 @@ impl<'a> Handovers<'_, 'a> {
             if !may_fit {
                 continue;
             }
-            let Ok(request) = self.cycle.request(entry) else { continue };
+            let Ok(mut request) = self.cycle.request(entry) else { continue };
+            if moment == Moment::BeforeQueues {
+                request.backfill_access = request.access.clone();
+            }
             let Some(claim) = self.cycle.take_claim(gang.uid) else { continue };
             // Its pool must stay within its entitlement until this plan's preemptions are applied.
             let admission = if self.cycle.decisions.preemptions.is_empty() {
@@ -224,7 +235,8 @@ impl<'a> Handovers<'_, 'a> {
             };
             let started = self.avoiding(&request, |step| {
                 let place = Place { turn: claim.stored.turn, ..step.cycle.find_place(&request, admission).ok()? };
-                (!with_victims || step.has_long_fitted(gang.uid)).then(|| step.cycle.bind(&request, place))
+                let may_start = claim.stored.victims.is_empty() || step.has_long_fitted(gang.uid);
+                may_start.then(|| step.cycle.bind(&request, place))
             });
             if started.is_none() {
                 self.cycle.return_claim(claim);

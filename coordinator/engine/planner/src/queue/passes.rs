@@ -9,7 +9,7 @@ use super::arrivals::ArrivedNodes;
 use super::consolidation::Consolidation;
 use super::cycle::Cycle;
 use super::elastic::Grower;
-use super::handovers::Handovers;
+use super::handovers::{Handovers, Moment};
 use super::occupants::Occupants;
 use super::placing::Placing;
 use super::proposals::{Proposals, ProposedClaim};
@@ -108,7 +108,7 @@ fn serve_claims<'a>(cycle: &mut Cycle<'a>, capacity: &'a Capacity, mut surveys: 
     let checks_all = surveys.as_ref().is_some_and(|surveys| surveys.covers_all());
     Handovers { cycle }.restore_claims(checks_all);
     Recovery { cycle, surveys: None }.keep_nodes_of_failed_gangs();
-    Handovers { cycle }.start_claimants_elsewhere(false);
+    Handovers { cycle }.start_claimants_elsewhere(Moment::BeforeQueues);
     Recovery { cycle, surveys: surveys.as_deref_mut() }.recover_failed_gangs();
     // A survey also verifies the claims.
     if let Some(surveys) = surveys.as_deref_mut().filter(|_| checks_all && cycle.claims.iter().next().is_some()) {
@@ -131,7 +131,7 @@ fn full_pass<'a>(cycle: &mut Cycle<'a>, capacity: &'a Capacity, surveys: &mut Su
         Consolidation::new(cycle, surveys).consolidate();
     }
     // Starting elsewhere makes a preemption needless, so these get only what nobody else wants.
-    Handovers { cycle }.start_claimants_elsewhere(true);
+    Handovers { cycle }.start_claimants_elsewhere(Moment::AfterQueues);
     if cycle.focus.is_none() {
         Rounds { cycle, surveys }.remember_blocked();
     }
@@ -162,6 +162,6 @@ fn placing_pass<'a>(
         placing.run();
         verdicts.missed = proposals.map_or(0, |proposals| placing.repair(&proposals.starts));
     }
-    Handovers { cycle }.start_claimants_elsewhere(true);
+    Handovers { cycle }.start_claimants_elsewhere(Moment::AfterQueues);
     verdicts
 }

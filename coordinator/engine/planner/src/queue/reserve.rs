@@ -21,6 +21,7 @@ use super::room::View;
 use super::search::{Search, Surveys};
 use crate::placement::clusters::{ModelOrder, TargetCluster};
 use crate::placement::price::affordable_gangs;
+use crate::state::Workload;
 use crate::state::planner_memory::Reservation;
 
 pub(super) struct Reserver<'p, 'a> {
@@ -58,7 +59,7 @@ impl<'a> Reserver<'_, 'a> {
         let is_late = first_start.flatten() <= Some(now);
         // An entitlement may dip for a while, so the gang keeps its nodes until its expected start.
         if !self.cycle.is_owed(request) {
-            if is_late {
+            if is_late && first_start.is_some() && !self.has_new_backfill(workload) {
                 self.cycle.reservations.release(&mut self.cycle.placer.targets, &workload.pool);
             }
             return;
@@ -98,6 +99,18 @@ impl<'a> Reserver<'_, 'a> {
             preempts_at: None,
         };
         self.cycle.reservations.insert(&mut self.cycle.placer.targets, active);
+    }
+
+    /// Returns true if a backfill uses a gang's quota, and has no attempt in the state yet.
+    fn has_new_backfill(&self, gang: &Workload) -> bool {
+        let cycle = &*self.cycle;
+        let claims = cycle.claims.iter().map(|claim| (claim.gang.uid, &claim.stored.bypassed));
+        let bindings = cycle.decisions.bindings.iter().map(|binding| (binding.uid, &binding.decision.bypassed));
+        claims
+            .chain(bindings)
+            .filter(|(_, bypassed)| bypassed.iter().any(|holder| holder.uid == gang.uid))
+            .filter_map(|(uid, _)| cycle.context.state.workload_by_uid(uid))
+            .any(|backfill| backfill.pool == gang.pool)
     }
 
     /// Returns true if capacity on a gang's reserved nodes is changing hands: it is neither free nor held by a live

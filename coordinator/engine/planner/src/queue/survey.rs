@@ -27,7 +27,8 @@ use crate::placement::free_capacity::{FreeCapacity, NewNode};
 use crate::placement::free_resources::{DEVICE, FreeResources};
 use crate::placement::plan_cache::{NodeRows, free_after_attempts};
 use crate::quota::ledger::Ledger;
-use crate::state::{Attempt, Workload};
+use crate::state::planner_memory::Claim;
+use crate::state::{Attempt, State, Workload};
 
 /// How long after its grace period an attempt is still expected to end, in ms. Then others are preempted instead.
 const OVERDUE_MS: u64 = 300_000;
@@ -144,6 +145,8 @@ impl<'a> Search<'_, 'a> {
             let target = self.cycle.placer.targets.at(cluster);
             let is_covered = survey.occupy(target, gang, &claim.placement);
             match self.cycle.claims.verify(gang.uid, is_covered, now) {
+                // With a timely frame its gang would be bound already, so nobody may take the claim over.
+                None if survey.awaits_only_frame(state, &claim) => {}
                 None if gang.phase == Phase::Queued => {
                     survey.candidates.add_claim(self.cycle.context, &survey.rows, gang, &claim);
                     let has_rivals = self.cycle.memory.blocked_pools.keys().any(|pool| *pool != gang.pool);
@@ -309,6 +312,15 @@ impl<'a> Survey<'a> {
             used.release(&self.nodes[row as usize], &mut free, &each, members);
         }
         free
+    }
+
+    /// Returns true if the victims of a claim are gone, and nothing else is ending on its nodes.
+    fn awaits_only_frame(&self, state: &State, claim: &Claim) -> bool {
+        let mut victims = claim.victims.iter().filter_map(|uid| state.workload_by_uid(*uid)?.live_attempt());
+        let mut rows = claim.placement.iter().flat_map(|group| on_rows(&self.rows, group));
+        !claim.victims.is_empty()
+            && victims.all(|attempt| attempt.ending().next().is_none())
+            && rows.all(|(row, _)| self.last_end(row).is_none())
     }
 
     /// Returns the last pending end on a node, and its workload.

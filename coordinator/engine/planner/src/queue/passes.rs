@@ -106,8 +106,9 @@ pub(crate) fn explain(
 fn serve_claims<'a>(cycle: &mut Cycle<'a>, capacity: &'a Capacity, mut surveys: Option<&mut Surveys<'a>>) {
     let arrived = ArrivedNodes::hold(cycle, capacity);
     let checks_all = surveys.as_ref().is_some_and(|surveys| surveys.covers_all());
-    Handovers { cycle }.restore_claims(checks_all);
+    // Failed gangs go first, or a claim that waits on one of their nodes would take what their failure has freed.
     Recovery { cycle, surveys: None }.keep_nodes_of_failed_gangs();
+    Handovers { cycle }.restore_claims(checks_all);
     Handovers { cycle }.start_claimants_elsewhere(Moment::BeforeQueues);
     Recovery { cycle, surveys: surveys.as_deref_mut() }.recover_failed_gangs();
     // A survey also verifies the claims.

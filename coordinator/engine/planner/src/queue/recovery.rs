@@ -43,10 +43,11 @@ impl<'a> Recovery<'_, 'a> {
             }
             let key = (gang.uid, attempt.number);
             self.cycle.next.local.recovering.insert(key);
-            let kept =
-                self.cycle.memory.claims.iter().find(|claim| claim.uid == gang.uid && claim.kept_until.is_some());
-            let placement = match kept {
-                Some(claim) if claim.attempt == gang.next_attempt() => &claim.placement,
+            let is_own = |claim: &&Arc<Claim>| claim.uid == gang.uid && claim.attempt == gang.next_attempt();
+            let placement = match self.cycle.memory.claims.iter().find(is_own) {
+                Some(claim) if claim.kept_until.is_some() => &claim.placement,
+                // `handovers` restores a whole claim.
+                Some(_) => continue,
                 _ if !self.cycle.memory.local.recovering.contains(&key) => &attempt.placement,
                 _ => continue,
             };

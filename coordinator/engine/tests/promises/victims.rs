@@ -178,3 +178,57 @@ fn earmarks_of_one_pool_come_to_rest() {
         world.assert_running("protected", 1);
     }
 }
+
+#[test]
+fn job_beyond_its_entitlement_stops_nobody_for_a_declared_end() {
+    let mut world = World::new(&["2xH100"], DELAY_MS, LAGS[0]);
+    world.pool("b", "gpu=0/-/1 within");
+    world.pool("c", "gpu=0/-/2");
+    world.start_on(0, "finishing", "pool=c w=1x4xH100 lasts=10000 grace=20000");
+    world.start_on(0, "small", "pool=c w=1x2xH100");
+    world.start_on(1, "large", "pool=c w=1x6xH100");
+    for node in 0..2 {
+        world.start_on(node, &format!("low{node}"), "pool=b w=1x2xH100");
+    }
+    world.submit("urgent", "pool=b w=1x4 priority=3");
+    world.run(9_000);
+    assert_eq!(world.victims, 0, "{}", world.story());
+}
+
+#[test]
+fn job_for_any_model_replaces_work_on_a_borrowed_model() {
+    let mut world = World::new(&["1xH100", "1xL4"], DELAY_MS, LAGS[0]);
+    world.pool("a", "gpu/H100=6");
+    world.pool("b", "within");
+    world.start_on(0, "low", "pool=b w=1x4xH100");
+    world.start_on(0, "owner", "pool=a w=1x4xH100");
+    // This raises the entitlement of its pool, but is too large to reclaim anything.
+    world.submit("large", "pool=a w=1x8xH100");
+    world.submit("urgent", "pool=b w=1x4 priority=3 require=r0");
+    world.run(OWED_MS);
+    world.assert_running("urgent", 1);
+}
+
+#[test]
+fn job_that_is_evicted_near_its_declared_end_keeps_its_node() {
+    let mut world = World::new(&["1xH100"], DELAY_MS, LAGS[0]);
+    world.pool("b", "within");
+    world.start_on(0, "first", "pool=b w=1x8xH100 lasts=10000 grace=20000");
+    world.submit("second", "pool=b w=1x8xH100");
+    world.run(5_000);
+    world.evict("first");
+    world.run(5_000);
+    world.assert_running("first", 1);
+}
+
+#[test]
+fn job_without_gpus_keeps_none_idle_for_a_declared_end() {
+    let mut world = World::new(&["1xH100"], DELAY_MS, LAGS[0]);
+    world.pool("b", "within");
+    world.start_on(0, "finishing", "pool=b w=1x2xH100 lasts=10000 grace=20000");
+    world.submit("cpu", "w=2x30cpu");
+    world.run(500);
+    world.submit("training", "w=1x3xH100 saves=1000");
+    world.run(5_000);
+    world.assert_running("training", 1);
+}

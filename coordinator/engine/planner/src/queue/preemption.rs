@@ -13,7 +13,7 @@
 
 use itertools::Itertools;
 use protocol::ids::{Uid, UnixMs};
-use protocol::pool::Amounts;
+use protocol::pool::{Amounts, Resource};
 use protocol::workload::GroupNeed;
 
 use super::PlanContext;
@@ -30,9 +30,9 @@ use crate::commands::PreemptionBasis;
 use crate::placement::clusters::{ModelOrder, TargetCluster};
 use crate::placement::price::affordable_gangs;
 use crate::placement::zones::{in_zone, needs_one_zone};
-use crate::quota::ledger::NOTHING;
+use crate::quota::ledger::{NOTHING, PoolAmounts};
 use crate::quota::reclaim::{Released, Rights};
-use crate::state::main_group;
+use crate::state::{Workload, main_group};
 
 impl<'a> Search<'_, 'a> {
     /// Gets a claim for a gang, or an earmark if its victims are too young. `is_within` tells whether it fits its
@@ -131,11 +131,17 @@ impl<'a> Search<'_, 'a> {
         };
         // A gang beyond the entitlement first tries to replace work of its own pool.
         let replacing = (!is_within && scope.other_pools).then_some(Scope { other_pools: false, ..scope });
+        // A gang within it tries that last: the GPU model that it would get may still exceed the entitlement.
+        let may_borrow_model = is_within
+            && scope.other_pools
+            && self.cycle.pools[queued.pool].gives_way
+            && self.cycle.ledger.divided.iter().any(|resource| matches!(resource, Resource::Model(_)));
+        let replacing_last = may_borrow_model.then_some(Scope { other_pools: false, ..scope });
         let mut searches = vec![];
         if is_within {
             searches.push((None, if overrides && may_backfill { &request.backfill_access } else { &request.access }));
         }
-        for scope in replacing.into_iter().chain([scope]) {
+        for scope in replacing.into_iter().chain([scope]).chain(replacing_last) {
             searches.push((Some(scope), &request.access));
             searches.extend(overrides.then_some((Some(scope), &anywhere)));
         }
@@ -248,12 +254,19 @@ impl<'a> Search<'_, 'a> {
                 .claim_awaits_end_report(held, |resource| set.victims.iter().map(|pick| pick.held.of(resource)).sum())
         });
         sets.retain(is_guaranteed);
-        // Nothing is preempted in the hope of a declared end that the gang could not enforce.
+        // Nothing is preempted in the hope of a declared end that the gang could not enforce. Against another pool that
+        // takes an entitlement without the gang's own victims, which may have started again by then.
+        let is_entitled = || rights.exceeded_entitlement(&request.needs, &PoolAmounts::new(), false).is_none();
+        let can_enforce = |other: &Workload| {
+            !moves
+                && rights.reason(other, Released::nothing()).is_some()
+                && (other.pool == request.class.pool || is_entitled())
+        };
         sets.retain(|set| {
             let mut finishing =
                 self.surveys.all.get(&set.cluster).into_iter().flat_map(|survey| survey.finishing_on(&set.assignments));
-            set.victims.is_empty()
-                || finishing.all(|other| !moves && rights.reason(other, Released::nothing()).is_some())
+            // The claim of a gang without GPUs does harm even without victims: it withholds the cpu that free GPUs need.
+            (set.victims.is_empty() && request.class.total.gpu_milli > 0) || finishing.all(can_enforce)
         });
         VictimSet::cheapest(sets, |set| self.last_end(set))
     }

@@ -2,7 +2,7 @@
 
 use engine::closed_nodes::departures;
 use engine::commands::{Command, Cordoning, GONE_NODE_MS, MAX_NODE_CORDONS, Refusal};
-use engine::plan::{PlanCache, PlanLimits, plan_again};
+use engine::plan::{PlanCache, PlanLimits, place, plan_again, review};
 use engine::state::NodeCordons;
 use protocol::control::AttemptState;
 use protocol::ids::UnixMs;
@@ -132,4 +132,36 @@ fn restore_turns_node_drain_into_cordon() {
     world.apply(set("n0", Cordoning::Drain { reason: None, force: true, max_at_once: None })).unwrap();
     world.state = world.state.restored().unwrap();
     assert_eq!(Vec::from_iter(cordons(&world).values().map(|entry| entry.cordon.drain)), [None]);
+}
+
+#[test]
+fn attempt_that_ends_on_a_cordoned_node_delays_no_reclaim() {
+    let mut world = full_world();
+    let node = world.state.workloads[&key("a")].live_attempt().unwrap().placement[0].nodes[0].node.to_string();
+    world.apply(set(&node, CORDON)).unwrap();
+    world.apply(Command::Delete { key: key("a") }).unwrap();
+    world.submit("owed", (1, 8), |spec| spec.pool = Some(script::pool("owner").into()));
+    let plan = world.plan();
+    assert_eq!(plan.preemptions.len(), 1, "{:?}", plan.waiting);
+    world.preempt(&plan.preemptions[0]).unwrap();
+    assert_eq!(world.plan().bindings[0].uid, uid("owed"));
+}
+
+#[test]
+fn node_that_is_cordoned_during_a_review_loses_no_victim() {
+    let mut world = full_world();
+    world.submit("owed", (1, 8), |spec| spec.pool = Some(script::pool("owner").into()));
+    let node = world.preview_plan().memory.claims[0].placement[0].nodes[0].node.to_string();
+    let now = UnixMs(world.now_ms);
+    let proposals = review(&world.state, &world.fleet.capacity, (&world.memory, &mut PlanCache::default()), now, 100);
+    world.apply(set(&node, CORDON)).unwrap();
+    let plan = place(
+        &world.state,
+        &world.fleet.capacity,
+        (&world.memory, &mut PlanCache::default()),
+        Some(&proposals),
+        now,
+        100,
+    );
+    assert_eq!((plan.verdicts.rejected, plan.preemptions.len()), (1, 0));
 }

@@ -45,14 +45,32 @@ pub fn fleet(state: &State, capacity: &Capacity, now: UnixMs) -> (BTreeSet<Clust
     }
     if !state.pools.is_unconfigured() {
         let shown = free_or_used(state, capacity, &usable);
+        let leaving = ending_on_closed_nodes(state, capacity, &usable);
+        fleet.iter_mut().for_each(|(name, amount)| *amount -= amount_of(Some(&leaving), name));
         // A frame may show as free what an attempt still holds in the log.
         fleet.iter_mut().for_each(|(name, amount)| *amount = amount_of(Some(&shown), name).min(*amount));
         for (name, released) in just_released(state, &usable, now) {
-            let missing = amount_of(Some(&shown), &name).saturating_sub(amount_of(Some(&fleet), &name));
+            let missing = amount_of(Some(&shown), &name)
+                .saturating_sub(amount_of(Some(&fleet), &name) + amount_of(Some(&leaving), &name));
             add(&mut fleet, &name, released.min(missing));
         }
     }
     (usable, fleet)
+}
+
+fn ending_on_closed_nodes(state: &State, capacity: &Capacity, usable: &BTreeSet<ClusterName>) -> ResourceSums {
+    let mut sums = ResourceSums::new();
+    for attempt in state.workloads().filter(|w| lives_in(w, usable)).filter_map(|w| w.attempts.last()) {
+        let ready = capacity.clusters[&attempt.cluster].nodes.iter().filter(|node| node.state == NodeState::Ready);
+        let open = BTreeSet::from_iter(
+            ready.map(|node| &node.name).filter(|_| state.clusters[&attempt.cluster].cordon.is_none()),
+        );
+        for mut group in attempt.ending().cloned() {
+            group.nodes.retain(|share| !open.contains(&share.node));
+            add_group(&mut sums, &group);
+        }
+    }
+    sums
 }
 
 /// Returns what the frames show as free for new members, or as used by attempts.

@@ -112,7 +112,8 @@ impl<'a> Cycle<'a> {
             earmarks,
             claims: ActiveClaims::default(),
             contended: BTreeSet::new(),
-            ledger: Ledger::new(state, &usage.usable, usage.fleet.clone(), entitled, std::mem::take(&mut usage.held)),
+            ledger: Ledger::new(state, &usage.usable, usage.fleet.clone(), entitled, std::mem::take(&mut usage.held))
+                .with_leaving(usage.leaving.clone()),
             pools: PoolProgress::of_all(context, memory),
             users: Users::new(context, memory, Rc::clone(&balances)),
             balances,

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
+use protocol::control::GroupPlacement;
 use protocol::ids::{ClusterName, PoolName};
 use protocol::pool::{Amounts, Lending, Quota, Resource};
 use protocol::workload::{GroupNeed, Preemptible};
@@ -24,13 +25,15 @@ use crate::quota::admission::over_reservation;
 use crate::quota::division::divided_resources;
 use crate::quota::ledger::{PoolAmounts, backing_off, demands, held_in};
 use crate::quota::reclaim::is_gpu;
-use crate::state::usage::needs;
+use crate::state::usage::{holds, needs};
 use crate::state::{EquivalenceClass, QueueKey, State};
 
 /// The fleet's resources, and the usage and demand of each pool.
 pub(crate) struct FleetUsage {
     pub(super) usable: BTreeSet<ClusterName>,
     pub(crate) fleet: Amounts,
+    /// Held by ending members on closed nodes. Nobody will get it, so it is no part of `fleet`.
+    pub(super) leaving: Amounts,
     pub(crate) held: PoolAmounts,
     pub(crate) demands: PoolAmounts,
     pub(super) queued: Arc<QueuedDemand>,
@@ -72,9 +75,11 @@ pub(crate) fn fleet_usage(
     // The index must not have the classes that can never start, or plans would pass over them again and again.
     let needs_verdicts = judges || queued.index.is_some();
     let updated_classes = Arc::make_mut(&mut queued).update(context.state, targets, rooms, needs_verdicts);
-    let mut usage = FleetUsage { usable, fleet, held, demands, queued, updated_classes };
+    let mut usage = FleetUsage { usable, fleet, leaving: Amounts::default(), held, demands, queued, updated_classes };
     if has_pools {
-        correct_for_lag(&mut usage.fleet, context, targets, &usage.usable);
+        usage.leaving = ending_on_closed_nodes(context.state, targets);
+        usage.fleet.take_all(&usage.leaving);
+        correct_for_lag(&mut usage, context, targets);
     }
     if judges {
         let delayed = delayed_classes(context);
@@ -85,6 +90,21 @@ pub(crate) fn fleet_usage(
         usage.add_accepted_models(context.state, &delayed);
     }
     usage
+}
+
+fn ending_on_closed_nodes(state: &State, targets: &mut TargetClusters<'_>) -> Amounts {
+    let mut leaving = Amounts::default();
+    for target in targets.values_mut().filter(|target| is_usable(target)) {
+        let cluster = target.cluster;
+        for group in state.ending_in(&cluster.info.name).flat_map(|(_, attempt)| attempt.ending()) {
+            let open = target.node_rows();
+            let nodes = Vec::from_iter(group.nodes.iter().filter(|share| !open.contains_key(&share.node)).cloned());
+            if !nodes.is_empty() {
+                leaving.add_all(&holds([&GroupPlacement { nodes, ..group.clone() }]));
+            }
+        }
+    }
+    leaving
 }
 
 /// The number of workloads of each class that wait out a backoff. They don't count as demand.
@@ -231,10 +251,9 @@ impl FleetUsage {
 ///
 /// A frame can also show an end before the log has it. That capacity must not count as both free and held.
 fn correct_for_lag(
-    fleet: &mut Amounts,
+    FleetUsage { fleet, leaving, usable, .. }: &mut FleetUsage,
     PlanContext { state, now }: PlanContext<'_>,
     targets: &TargetClusters<'_>,
-    usable: &BTreeSet<ClusterName>,
 ) {
     let mut released = state.recently_released(usable, now);
     // No frame says which ends it includes, but together they bound what can be missing.
@@ -244,6 +263,7 @@ fn correct_for_lag(
     twice.take_all(&missing);
     fleet.take_all(&twice);
     missing.take_all(fleet);
+    missing.take_all(leaving);
     while !missing.is_empty()
         && let Some(released) = released.next()
     {

@@ -75,6 +75,8 @@ pub struct Ledger<'a> {
     pub(super) pools: &'a Pools,
     /// All that can be allocated.
     pub fleet: Amounts,
+    /// The part of `ending` that is outside `fleet`.
+    pub(super) leaving: Amounts,
     /// The resources for which pools are held to their entitlements.
     pub divided: BTreeSet<Resource>,
     entitled: Entitlements,
@@ -118,6 +120,7 @@ impl<'a> Ledger<'a> {
             pools: &state.pools,
             divided: divided_resources(&state.pools, &fleet),
             fleet,
+            leaving: Amounts::default(),
             entitled,
             level: state.level,
             held,
@@ -129,6 +132,12 @@ impl<'a> Ledger<'a> {
             first_firm: BTreeMap::new(),
             unused: OnceCell::new(),
         }
+    }
+
+    /// Notes how much the ending attempts hold on nodes that are no part of the fleet any more.
+    #[must_use]
+    pub fn with_leaving(self, leaving: Amounts) -> Self {
+        Self { leaving, ..self }
     }
 
     /// Returns what a pool is entitled to.

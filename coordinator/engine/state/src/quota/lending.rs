@@ -114,9 +114,11 @@ impl Ledger<'_> {
         }
         for (resource, unused) in &mut all {
             let sum = |all: &PoolAmounts| all.values().map(|amounts| amounts.of(resource)).fold(0, u64::saturating_add);
-            unused.unheld = self.fleet.of(resource).saturating_sub(sum(held).saturating_sub(sum(&self.claimed)));
-            let changing_hands = sum(&self.claimed).min(sum(ending));
-            unused.idle = self.fleet.of(resource).saturating_sub(sum(held).saturating_sub(changing_hands));
+            let leaving = self.leaving.of(resource).min(sum(ending));
+            let capacity = self.fleet.of(resource).saturating_add(leaving);
+            unused.unheld = capacity.saturating_sub(sum(held).saturating_sub(sum(&self.claimed)));
+            let changing_hands = sum(&self.claimed).min(sum(ending) - leaving);
+            unused.idle = capacity.saturating_sub(sum(held).saturating_sub(changing_hands));
         }
         all
     }

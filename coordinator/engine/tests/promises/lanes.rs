@@ -36,6 +36,15 @@ fn proposal_is_carried_out_if_nothing_changes() {
 }
 
 #[test]
+fn change_of_an_uninvolved_pool_rejects_no_proposal() {
+    let mut world = during_the_review("pool=a w=1x8");
+    world.pool("c", "grace=5000");
+    world.run(3_000);
+    world.assert_running("owner", 1);
+    assert_eq!((world.victims, world.rejected), (1, 0));
+}
+
+#[test]
 fn outdated_proposal_preempts_nobody() {
     let changes: [fn(&mut World); 3] = [
         |world| world.cancel("owner"),

@@ -146,12 +146,32 @@ impl<'p, 'a> Acceptance<'p, 'a> {
         Some(())
     }
 
+    /// Returns false if the pool of any workload in a proposal has changed, or if the gang is now outranked by a claim
+    /// of its own pool. Other pools matter only through the entitlements, which are checked with the victims.
+    fn has_same_rights(&self, proposal: &ProposedClaim) -> bool {
+        let state = self.cycle.context.state;
+        let Some(claim) = proposal.claims.first() else { return false };
+        let Some(gang) = state.workload_by_uid(claim.uid) else { return false };
+        let involved = claim.victims.iter().chain(&proposal.overtaken).filter_map(|uid| state.workload_by_uid(*uid));
+        let version = self.proposals.pools_version;
+        let may_overtake = |other: &Workload| {
+            if other.pool == gang.pool {
+                other.spec.priority <= gang.spec.priority
+            } else {
+                state.pools.version == version
+            }
+        };
+        involved.chain([gang]).all(|workload| !state.pools.has_changed_since(&workload.pool, version))
+            && proposal.overtaken.iter().filter_map(|uid| state.workload_by_uid(*uid)).all(may_overtake)
+    }
+
     /// Returns the request of a proposal's gang, if that still suits its claim.
     fn waiting_gang(&mut self, proposal: &ProposedClaim) -> Option<PlacementRequest<'a>> {
+        let has_same_rights = self.has_same_rights(proposal);
         let cycle = &mut *self.cycle;
         let state = cycle.context.state;
         cycle.work.requests += 1;
-        let claim = proposal.claims.first().filter(|_| state.pools.version == self.proposals.pools_version)?;
+        let claim = proposal.claims.first().filter(|_| has_same_rights)?;
         let gang = state.workload_by_uid(claim.uid).filter(|gang| gang.next_attempt() == claim.attempt)?;
         let has_whole_claim = |uid| cycle.claims.of(uid).is_some_and(|claim| claim.stored.kept_until.is_none());
         if cycle.decisions.placed.contains(&gang.uid) || proposal.claims.iter().any(|claim| has_whole_claim(claim.uid))

@@ -150,6 +150,12 @@ impl Pools {
         self.with_ancestors(pool).filter_map(|name| self.resets.get(name)).max().copied().unwrap_or_default()
     }
 
+    /// Returns true if a pool or one above it was changed, or had its balances reset, after this version of the pools.
+    pub fn has_changed_since(&self, pool: &PoolName, version: LogIndex) -> bool {
+        self.last_reset(pool) > version
+            || self.with_ancestors(pool).filter_map(|name| self.get(name)).any(|pool| pool.version > version)
+    }
+
     /// Returns the log entry that last reset any balances, or 0.
     pub(crate) fn latest_reset(&self) -> LogIndex {
         self.resets.values().max().copied().unwrap_or_default()

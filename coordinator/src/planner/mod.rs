@@ -253,7 +253,8 @@ impl Planner {
         let MadePlan { mut plan, explains, has_backlog, to_archive, departures } = made;
         self.is_planning = false;
         self.is_cut_short = plan.bindings.len() >= MAX_BINDINGS;
-        if plan.memory.claims.len() != self.memory.claims.len() {
+        let claimants = plan.memory.claims.iter().map(|claim| claim.uid);
+        if claimants.ne(self.memory.claims.iter().map(|claim| claim.uid)) {
             self.reviewer.claims_changed();
         }
         self.memory = std::mem::take(&mut plan.memory);

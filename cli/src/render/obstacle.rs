@@ -47,6 +47,7 @@ pub fn sentence(obstacle: &Obstacle) -> String {
         Obstacle::NoSecrets => "does not support secrets".to_owned(),
         Obstacle::NoFence => "does not support failover".to_owned(),
         Obstacle::NoRuntime { framework } => format!("can't run {framework}"),
+        Obstacle::NoSku { accepted, .. } if accepted.is_empty() => obstacle.to_string(),
         Obstacle::NoSku { group, accepted } => {
             let accepted = named(accepted);
             format!("has none of the models that {group} accepts: {accepted}")

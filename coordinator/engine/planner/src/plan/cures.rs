@@ -220,6 +220,9 @@ fn cure(candidate: &Candidate, now: UnixMs) -> Option<String> {
         Obstacle::OtherSharing { group, .. } => {
             format!("request a share of a GPU for group {group}, which is all that {cluster} offers")
         }
+        Obstacle::NoSku { group, accepted } if accepted.is_empty() => {
+            format!("name a GPU model or slice of {cluster} for group {group}, if `tidewater capacity` lists any")
+        }
         Obstacle::NoSku { group, .. } => {
             format!("accept more GPU models for group {group}: `tidewater capacity` lists them")
         }

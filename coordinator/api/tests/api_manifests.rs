@@ -162,6 +162,18 @@ async fn exported_claim_template_still_counts() {
 }
 
 #[tokio::test]
+async fn files_may_be_sent_as_json() {
+    let workload = r#"{"apiVersion": "tidewater.dev/v1", "kind": "Workload", "metadata": {"name": "w"},
+        "spec": {"batch": {"command": ["true"], "groups": [{"cpu": 1, "memory": "1Gi"}]}}}"#;
+    for body in [format!("\u{feff}{workload}"), format!("# Source: chart\n---\n{workload}"), JOB.to_owned()] {
+        let core = latest();
+        let api = serve(&core, Settings::default()).await;
+        let answer = api.ask("POST", WORKLOADS, &[JSON], &body).await;
+        assert_eq!(answer.code, 201, "{body}: {}", answer.body);
+    }
+}
+
+#[tokio::test]
 async fn warnings_about_text_and_fields_reach_all_routes() {
     let job = r#"{"apiVersion": "batch/v1", "kind": "Job", "metadata": {"generateName": "j-"}, "spec": {
         "manualSelector": false, "manualSelector": true,

@@ -93,10 +93,15 @@ impl RequestBody {
         parse_workloads(self.format.clone()?, self.up_to(MAX_BODY)?)
     }
 
-    /// Checks the size and the budget of a body that may be a list of workloads.
-    pub(crate) fn check_list(&self) -> Result<CheckedList<'_>, ApiError> {
+    /// Parses like [`Self::parse_list`], but faster, at the cost of compiling a second parser for `T`.
+    pub(crate) fn parse_workloads<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
+        parse_workloads(self.format.clone()?, self.list_bytes()?)
+    }
+
+    /// Returns a body that is within the size and the budget of a list of workloads.
+    pub(crate) fn list_bytes(&self) -> Result<&[u8], ApiError> {
         self.check(MAX_LIST_BYTES, Budget::LIST)?;
-        Ok(CheckedList { format: self.format.clone()?, bytes: self.up_to(MAX_LIST_BYTES)? })
+        self.up_to(MAX_LIST_BYTES)
     }
 
     fn check(&self, limit: usize, budget: Budget) -> Result<(), ApiError> {
@@ -116,7 +121,7 @@ impl RequestBody {
     /// # Errors
     /// The body is invalid. The message names the position and the field.
     pub fn parse_list<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
-        self.check_list()?.parse()
+        parse(self.format.clone()?, self.list_bytes()?)
     }
 
     /// Returns the body, whatever its content type.
@@ -151,23 +156,6 @@ impl RequestBody {
     /// The body is invalid. The message names the position and the field.
     pub fn parse_or_default<T: DeserializeOwned + Default>(self) -> Result<T, ApiError> {
         if self.up_to(MAX_BODY)?.trim_ascii().is_empty() { Ok(T::default()) } else { self.parse() }
-    }
-}
-
-/// A body within the limits of a list of workloads.
-pub(crate) struct CheckedList<'a> {
-    format: BodyFormat,
-    pub bytes: &'a [u8],
-}
-
-impl CheckedList<'_> {
-    pub fn parse<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
-        parse(self.format, self.bytes)
-    }
-
-    /// Does the same faster, at the cost of compiling a second parser for `T`.
-    pub fn parse_workloads<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
-        parse_workloads(self.format, self.bytes)
     }
 }
 

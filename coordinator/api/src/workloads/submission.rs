@@ -5,12 +5,12 @@ use manifest::{Budget, Context, Entry, Problem, Source, json_repeats_key};
 use protocol::api::{API_VERSION, WorkloadObject};
 use protocol::ids::Namespace;
 use protocol::kinds::Catalog;
-use protocol::workload::{SpecError, is_native};
+use protocol::workload::SpecError;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use crate::Api;
-use crate::body::{CheckedList, RequestBody};
+use crate::body::RequestBody;
 use crate::errors::ApiError;
 
 /// The kinds of a list.
@@ -34,8 +34,9 @@ struct List {
     items: Vec<WorkloadObject>,
 }
 
-/// The fields that tell how a document has to be read.
+/// The fields that tell which reader a document needs.
 #[derive(Deserialize)]
+#[serde(expecting = "a workload or a list")]
 struct Head {
     kind: Option<String>,
     #[serde(default)]
@@ -45,7 +46,7 @@ struct Head {
 }
 
 #[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "camelCase", expecting = "a mapping")]
 struct HeadMetadata {
     generate_name: Option<IgnoredAny>,
 }
@@ -57,12 +58,10 @@ impl Head {
 
     /// Returns true if it has only workloads with names.
     fn is_plain(&self) -> bool {
-        match self.is_list() {
-            true => self.items.iter().all(Head::is_plain),
-            false => {
-                self.kind.as_deref().is_none_or(|kind| kind == "Workload") && self.metadata.generate_name.is_none()
-            }
+        if self.is_list() {
+            return self.items.iter().all(Head::is_plain);
         }
+        self.kind.as_deref().is_none_or(|kind| kind == "Workload") && self.metadata.generate_name.is_none()
     }
 }
 
@@ -70,15 +69,17 @@ impl Head {
 pub async fn read(api: &Api, body: RequestBody, namespace: Option<&Namespace>) -> Result<Submitted, ApiError> {
     // Most submissions are one small workload, which is not worth a change of threads.
     if !body.is_large()
-        && let Ok(single) = single(&body)
-        && !needs_text_warnings(&body)
+        && let Ok(Some(single)) = read_single(&body)
     {
         return Ok(single);
     }
     let namespace = namespace.cloned();
     let read = move |catalog: &Catalog| {
         let namespace = namespace.as_ref().map(|name| (name, "the namespace in the path"));
-        read_any(&body, Context { namespace, models: None, catalog: Some(catalog) })
+        match read_directly(&body)? {
+            Some(submitted) => Ok(submitted),
+            None => read_as_file(body.list_bytes()?, Context { namespace, models: None, catalog: Some(catalog) }),
+        }
     };
     // The fleet's own kinds take a read of the state, so they are fetched only if the built-in ones don't suffice.
     let with_built_in = move || {
@@ -94,74 +95,54 @@ pub async fn read(api: &Api, body: RequestBody, namespace: Option<&Namespace>) -
     }
 }
 
-fn read_any(body: &RequestBody, context: Context<'_>) -> Result<Submitted, ApiError> {
-    let checked = body.check_list()?;
-    match read_plain(body, &checked) {
-        Ok(Some(submitted)) => Ok(submitted),
-        Err(error) if !is_repeat(&error) => Err(error),
-        _ => read_as_file(checked.bytes, context),
-    }
-}
-
-/// Reads a single document that has only workloads with names. Returns `None` for any other body.
-fn read_plain(body: &RequestBody, checked: &CheckedList<'_>) -> Result<Option<Submitted>, ApiError> {
-    if needs_text_warnings(body) {
-        return Ok(None);
-    }
+/// Reads one document that has only workloads with names. Returns `None` for a body that needs the reader of files.
+fn read_directly(body: &RequestBody) -> Result<Option<Submitted>, ApiError> {
     // Long lists are parsed only once. For other bodies this stops at the first unknown field.
-    let list_error = match checked.parse_workloads::<List>() {
-        Ok(List { kind, mut items, .. }) if LISTS.contains(&kind.as_str()) => {
-            reread_yaml(body, &mut items);
-            return Ok(Some(Submitted::List(items.into_iter().map(Entry::from).collect())));
-        }
+    let list_error = match body.parse_workloads::<List>() {
+        Ok(list) if LISTS.contains(&list.kind.as_str()) => return Ok(entries(body, list.items).map(Submitted::List)),
         other => other.err(),
     };
-    let is_list = match checked.parse::<Head>() {
-        Ok(head) if head.is_plain() => head.is_list(),
-        Ok(_) => return Ok(None),
-        Err(error) if is_repeat(&error) || looks_like_file(checked.bytes) => return Ok(None),
-        // The body is malformed either way. This only chooses the parser whose error says more.
-        Err(_) => body.text().is_some_and(|text| text.contains("\"items\"") || text.contains("items:")),
+    let result = match (body.parse_list::<Head>(), list_error) {
+        (Ok(head), _) if !head.is_plain() => Ok(None),
+        (Ok(head), Some(error)) if head.is_list() => Err(error),
+        (Ok(_), _) => read_single(body),
+        (Err(error), _) if is_meant_as_json(body) => Err(error),
+        (Err(_), _) => Ok(None),
     };
-    match list_error {
-        Some(error) if is_list => Err(error),
-        _ => single(body).map(Some),
+    // The reader of files accepts a repeated key, with a warning.
+    if matches!(result, Err(ApiError::Malformed(_))) && repeats_json_key(body) { Ok(None) } else { result }
+}
+
+fn read_single(body: &RequestBody) -> Result<Option<Submitted>, ApiError> {
+    // Only the reader of files warns of these. It would split a list, whose items could then no longer share anchors.
+    if body.yaml().is_some_and(|text| manifest::has_invisible(text) || text.contains("<<:")) {
+        return Ok(None);
     }
+    let entry = entries(body, vec![body.parse_workload()?]).and_then(|mut entries| entries.pop());
+    Ok(entry.map(|entry| Submitted::Single(Box::new(entry))))
 }
 
-/// Returns true if a body that is no single valid document should go to the reader of files. Only that reads UTF-16 and
-/// several documents, and it has the better errors for invisible characters and Kubernetes manifests.
-fn looks_like_file(body: &[u8]) -> bool {
-    let Ok(text) = std::str::from_utf8(body) else { return matches!(body, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) };
-    let mut words = text.split(|letter: char| !letter.is_ascii_alphanumeric());
-    text.contains("\n---") || manifest::has_invisible(text) || (!text.contains(API_VERSION) && words.any(is_native))
-}
-
-/// Returns true if the direct parsers might pass over something that only the reader of files reports.
-fn needs_text_warnings(body: &RequestBody) -> bool {
-    match body.yaml() {
-        // That reader splits lists, so their items could no longer share anchors.
-        Some(text) => !text.contains("items:") && (manifest::has_invisible(text) || text.contains("<<:")),
-        None => body.text().is_some_and(|text| text.contains("\"manifest\"") && json_repeats_key(text.as_bytes())),
+/// Completes the parsed workloads. Returns `None` if a manifest among them may have lost a repeated key.
+fn entries(body: &RequestBody, mut workloads: Vec<WorkloadObject>) -> Option<Vec<Entry>> {
+    if workloads.iter().any(|workload| workload.spec.manifest.is_some()) && repeats_json_key(body) {
+        return None;
     }
-}
-
-/// Returns true if a parser stopped at a repeated key. Serde has no type for this error.
-fn is_repeat(error: &ApiError) -> bool {
-    matches!(error, ApiError::Malformed(text) if text.contains("duplicate field") || text.contains("duplicate mapping key"))
-}
-
-fn single(body: &RequestBody) -> Result<Submitted, ApiError> {
-    let mut workload = [body.parse_workload()?];
-    reread_yaml(body, &mut workload);
-    let [workload] = workload;
-    Ok(Submitted::Single(Box::new(workload.into())))
-}
-
-fn reread_yaml(body: &RequestBody, workloads: &mut [WorkloadObject]) {
     if let Some(text) = body.yaml() {
         manifest::reread_kubernetes_parts(text, workloads.iter_mut().map(|workload| &mut workload.spec));
     }
+    Some(workloads.into_iter().map(Entry::from).collect())
+}
+
+fn repeats_json_key(body: &RequestBody) -> bool {
+    let Some(text) = body.text().filter(|_| body.yaml().is_none()) else { return false };
+    // The quick search also finds repeats in what is no JSON, such as a printed Python dictionary.
+    json_repeats_key(text.as_bytes()) && serde_json::from_str::<IgnoredAny>(text).is_ok()
+}
+
+/// Returns true if a body that can't be parsed is broken JSON. Others are files, which clients send without their type.
+fn is_meant_as_json(body: &RequestBody) -> bool {
+    let Some(text) = body.text().filter(|_| body.yaml().is_none()) else { return false };
+    text.contains(API_VERSION) && !text.contains("\n---") && !manifest::has_invisible(text)
 }
 
 fn read_as_file(body: &[u8], context: Context<'_>) -> Result<Submitted, ApiError> {

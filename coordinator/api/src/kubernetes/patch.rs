@@ -12,7 +12,8 @@ use crate::errors::ApiError;
 
 /// The most operations of a JSON patch. Each may move all items of a list.
 const MAX_OPERATIONS: usize = 1_000;
-const MERGE_RULES: MergeRules = MergeRules { merge_key, replaces_item: |_| false, max_indexed_bytes: MAX_BODY };
+const MERGE_RULES: MergeRules =
+    MergeRules { merge_key, replaces_item: |_| false, changes_last_item: false, max_indexed_bytes: MAX_BODY };
 
 /// Why a patch can't be applied.
 #[derive(Debug, thiserror::Error)]

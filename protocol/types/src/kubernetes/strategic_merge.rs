@@ -12,6 +12,8 @@ pub struct MergeRules {
     pub merge_key: fn(&str, &Value) -> Option<&'static str>,
     /// Returns true if an item of the patch replaces the item with its key, instead of being merged into that.
     pub replaces_item: fn(&Value) -> bool,
+    /// True if a change is for the last of the items that share its key, instead of the first.
+    pub changes_last_item: bool,
     /// The most bytes of keys that may be read, which bounds the work.
     pub max_indexed_bytes: usize,
 }
@@ -43,6 +45,10 @@ impl StrategicMerge {
             value.clone_from(patch);
             return Ok(());
         };
+        if patch["$patch"] == "delete" {
+            *value = Map::new().into();
+            return Ok(());
+        }
         if !value.is_object() || patch["$patch"] == "replace" {
             *value = Map::new().into();
         }
@@ -57,11 +63,10 @@ impl StrategicMerge {
                     let known: HashSet<Value> = names.iter().cloned().collect();
                     names.extend(added.iter().filter(|name| !known.contains(name)).cloned());
                 }
-                (Some(key), list, Value::Array(changes)) => {
-                    let mut items = if let Value::Array(items) = list.take() { items } else { vec![] };
-                    self.merge_list(&mut items, changes, key)?;
-                    *list = items.into();
+                (Some(key), Value::Array(items), Value::Array(changes)) if !changes.iter().any(replaces_list) => {
+                    self.merge_list(items, changes, key)?;
                 }
+                (Some(_), list, Value::Array(changes)) => *list = self.new_list(changes)?,
                 (_, field, _) => self.merge(field, change)?,
             }
         }
@@ -83,8 +88,19 @@ impl StrategicMerge {
         if self.indexed_bytes > self.rules.max_indexed_bytes { Err(Repetitive) } else { Ok(()) }
     }
 
+    /// Returns the items of a patch without their directives. Those that share a key all stay.
+    fn new_list(&mut self, changes: &[Value]) -> Result<Value, Repetitive> {
+        let mut items = vec![];
+        for change in changes.iter().filter(|change| change["$patch"] != "delete" && !replaces_list(change)) {
+            let mut item = Value::Null;
+            self.merge(&mut item, change)?;
+            items.push(item);
+        }
+        Ok(items.into())
+    }
+
     fn merge_list(&mut self, items: &mut Vec<Value>, changes: &[Value], key: &str) -> Result<(), Repetitive> {
-        // Items may share a key, as ports of two protocols do. A change is for the first of them.
+        // Items may share a key, as ports of two protocols do.
         let mut positions = HashMap::<String, Vec<usize>>::new();
         for (position, item) in items.iter().enumerate().rev() {
             let name = item[key].to_string();
@@ -93,6 +109,9 @@ impl StrategicMerge {
         }
         if self.indexed_bytes > self.rules.max_indexed_bytes {
             return Err(Repetitive);
+        }
+        if self.rules.changes_last_item {
+            positions.values_mut().for_each(|same| same.reverse());
         }
         let mut slots: Vec<_> = items.drain(..).map(Some).collect();
         for change in changes {
@@ -116,6 +135,11 @@ impl StrategicMerge {
     }
 }
 
+/// Returns true for the item that marks a list as a replacement.
+fn replaces_list(item: &Value) -> bool {
+    item["$patch"] == "replace" && item.as_object().is_some_and(|fields| fields.len() == 1)
+}
+
 /// Gives the items that `order` names its order. Others keep their positions. Init containers and variables depend on it.
 fn sort_list(items: &mut [Value], order: &[Value], key: &str) {
     let ranks: HashMap<String, usize> =
@@ -136,5 +160,38 @@ pub fn remove_nulls(value: &mut Value) {
             !field.is_null()
         }),
         _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn merged(mut value: Value, patch: &Value, changes_last_item: bool) -> Value {
+        let rules = MergeRules {
+            merge_key: |_, _| Some("name"),
+            replaces_item: |_| false,
+            changes_last_item,
+            max_indexed_bytes: 100,
+        };
+        assert!(StrategicMerge::new(rules).merge(&mut value, patch).is_ok());
+        value
+    }
+
+    #[test]
+    fn items_may_share_a_key() {
+        let env = |values: &[u32]| json!({"env": Vec::from_iter(values.iter().map(|value| json!({"name": "A", "value": value})))});
+        assert_eq!(merged(env(&[1, 2]), &env(&[3]), false), env(&[3, 2]));
+        assert_eq!(merged(env(&[1, 2]), &env(&[3]), true), env(&[1, 3]));
+        assert_eq!(merged(json!({}), &env(&[1, 2]), false), env(&[1, 2]));
+    }
+
+    #[test]
+    fn directives_replace_a_list_and_empty_a_map() {
+        let value = json!({"env": [{"name": "A"}], "labels": {"a": "b"}});
+        let patch = json!({"env": [{"$patch": "replace"}, {"name": "B"}], "labels": {"$patch": "delete"}});
+        assert_eq!(merged(value, &patch, false), json!({"env": [{"name": "B"}], "labels": {}}));
     }
 }

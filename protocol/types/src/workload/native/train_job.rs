@@ -126,14 +126,9 @@ fn merge(value: &mut Value, patch: &Value) {
     }
     let mut patch = patch.clone();
     keep_typed_fields(&mut patch);
-    // The runtime's own lists stay as they are, even if they repeat a key.
-    if value.as_object().is_some_and(serde_json::Map::is_empty) {
-        *value = patch;
-        return;
-    }
     // A variable has either a value or a source.
     let replaces_item = |item: &Value| item.get("value").or(item.get("valueFrom")).is_some();
-    let rules = MergeRules { merge_key, replaces_item, max_indexed_bytes: usize::MAX };
+    let rules = MergeRules { merge_key, replaces_item, changes_last_item: true, max_indexed_bytes: usize::MAX };
     StrategicMerge::new(rules).merge(value, &patch).expect("the merge has no limit");
 }
 

@@ -55,10 +55,19 @@ impl TokenFiles {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("its file {} can't be written: {error}", file.display())]
+pub(crate) struct TokenFileError {
+    file: PathBuf,
+    error: io::Error,
+}
+
 impl TokenStore for TokenFiles {
     /// Writes the file synchronously: an interrupted write could otherwise finish after the
     /// removal. It is not synced, because its readers don't survive a crash of the machine either.
-    async fn put(&self, index: usize, text: &TokenText) -> Result<(), String> {
+    type Error = TokenFileError;
+
+    async fn put(&self, index: usize, text: &TokenText) -> Result<(), TokenFileError> {
         let folder = self.folder(index);
         let file = folder.join(TOKEN_FILE);
         let fill = |new: &mut fs::File| {
@@ -66,7 +75,7 @@ impl TokenStore for TokenFiles {
             share_with_group(new, &folder)
         };
         atomic_file::replace_with(&file, 0o600, Durability::Unsynced, fill)
-            .map_err(|error: io::Error| format!("its file {} can't be written: {error}", file.display()))
+            .map_err(|error| TokenFileError { file, error })
     }
 }
 
@@ -98,7 +107,7 @@ mod tests {
         files.remove().unwrap();
         assert!(!dir.path().join(FOLDER).exists());
         // A late write must not restore anything.
-        let late = files.put(1, &TokenText::new("late")).await.unwrap_err();
+        let late = files.put(1, &TokenText::new("late")).await.unwrap_err().to_string();
         assert!(late.contains("tokens/2/token can't be written") && !late.contains("late"), "{late}");
         assert!(!dir.path().join(FOLDER).exists());
     }

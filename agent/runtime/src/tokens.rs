@@ -65,9 +65,11 @@ impl TokenSource {
 
 /// A place that stores an attempt's tokens.
 pub trait TokenStore: Sync {
-    /// Replaces the token at this index. The error explains the failure in one sentence, without
-    /// the token's text.
-    fn put(&self, index: usize, text: &TokenText) -> impl Future<Output = Result<(), String>> + Send;
+    /// A failure to store a token. It must not have the token's text.
+    type Error: std::error::Error;
+
+    /// Replaces the token at this index.
+    fn put(&self, index: usize, text: &TokenText) -> impl Future<Output = Result<(), Self::Error>> + Send;
 }
 
 /// Returns the time from a token's request to its refresh. `jitter` is any number.
@@ -250,9 +252,11 @@ mod tests {
     }
 
     impl TokenStore for RecordingStore {
-        async fn put(&self, index: usize, text: &TokenText) -> Result<(), String> {
+        type Error = std::io::Error;
+
+        async fn put(&self, index: usize, text: &TokenText) -> std::io::Result<()> {
             if *self.refuses.lock().unwrap() {
-                return Err("the disk is full".into());
+                return Err(std::io::Error::other("the disk is full"));
             }
             self.put.lock().unwrap().push((index, text.reveal().to_owned()));
             Ok(())

@@ -39,6 +39,9 @@ pub enum ApiError {
     /// The request conflicts with the current state.
     #[error("{0}")]
     Conflict(String),
+    /// One field conflicts with other objects. Unlike most conflicts, this does not pass by itself.
+    #[error("{}: {}", .0.field, .0.problem)]
+    FieldConflict(SpecError),
     /// The version from which a watch is to start is too old.
     #[error("{0}")]
     Expired(String),
@@ -108,7 +111,7 @@ impl ApiError {
             ApiError::NotFound(_) => (StatusCode::NOT_FOUND, "NotFound"),
             ApiError::MethodNotAllowed(_) => (StatusCode::METHOD_NOT_ALLOWED, "MethodNotAllowed"),
             ApiError::AlreadyExists(_) => (StatusCode::CONFLICT, "AlreadyExists"),
-            ApiError::Conflict(_) => (StatusCode::CONFLICT, "Conflict"),
+            ApiError::Conflict(_) | ApiError::FieldConflict(_) => (StatusCode::CONFLICT, "Conflict"),
             ApiError::Expired(_) => (StatusCode::GONE, "Expired"),
             ApiError::TooLarge(_) => (StatusCode::PAYLOAD_TOO_LARGE, "RequestEntityTooLarge"),
             ApiError::UnsupportedMediaType(_) => (StatusCode::UNSUPPORTED_MEDIA_TYPE, "UnsupportedMediaType"),
@@ -267,6 +270,12 @@ impl From<ProposeError> for ApiError {
     }
 }
 
+fn conflict(field: Option<String>, text: String) -> ApiError {
+    let Some(field) = field else { return ApiError::Conflict(text) };
+    let problem = text.trim_start_matches(&format!("{field}: ")).to_owned();
+    ApiError::FieldConflict(SpecError { field, problem })
+}
+
 impl From<Refusal> for ApiError {
     fn from(refusal: Refusal) -> Self {
         let text = refusal.to_string();
@@ -279,12 +288,13 @@ impl From<Refusal> for ApiError {
             Refusal::Pool(fault) => match *fault {
                 PoolError::NoPool { .. } | PoolError::NoRule { .. } => ApiError::NotFound(text),
                 PoolError::Invalid(faults) => ApiError::Invalid { kind: POOL_KIND, name: String::new(), faults },
-                _ => ApiError::Conflict(text),
+                other => conflict(other.field(), text),
             },
             Refusal::Data(fault) => match *fault {
                 DataFault::NoData { .. } => ApiError::NotFound(text),
                 DataFault::Invalid(faults) => ApiError::Invalid { kind: DATA_KIND, name: String::new(), faults },
-                DataFault::TooMany | DataFault::UriTaken { .. } => ApiError::Conflict(text),
+                DataFault::TooMany => ApiError::Conflict(text),
+                DataFault::UriTaken { .. } => conflict(Some("spec.uri".into()), text),
             },
             Refusal::NoWorkload { .. } | Refusal::NoCluster { .. } | Refusal::UnknownCluster { .. } => {
                 ApiError::NotFound(text)

@@ -94,10 +94,7 @@ impl ConfigStore {
             // Clients would take this for the object's own absence.
             ApiError::NotFound(missing) => call.kind.invalid_field(name, "spec", missing),
             // They would repeat a request that breaks a rule of the pools, because a conflict passes.
-            ApiError::Conflict(text) => match text.split_once(": ").filter(|(field, _)| field.starts_with("spec.")) {
-                Some((field, problem)) => call.kind.invalid_field(name, field, problem),
-                None => ApiError::Conflict(text),
-            },
+            ApiError::FieldConflict(fault) => call.kind.invalid(name, vec![fault]),
             other => other,
         })?;
         let reader = ConfigReader::new(api, call.dry_run);

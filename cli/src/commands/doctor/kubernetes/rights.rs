@@ -31,6 +31,7 @@ const NAMED: usize = 8;
 /// The reviews per kubectl process. It sends them one by one, which adds up on a distant cluster.
 const BATCH: usize = 32;
 
+#[derive(Clone)]
 struct Right {
     verb: String,
     group: String,
@@ -46,7 +47,7 @@ pub async fn check(cluster: &Cluster, installed: &Installation) -> Report {
         let rights = CREATED_BY_INSTALLER.map(|(group, resource)| Right::new("create", group, resource, ""));
         let denied = denied(cluster, "SelfSubjectAccessReview", json!({}), &rights).await;
         if let Some(denied) = report.input(subject, "your rights", denied).filter(|denied| !denied.is_empty()) {
-            let denied = denied.join(", ");
+            let denied = Vec::from_iter(denied.iter().map(Right::to_string)).join(", ");
             let remedy = "Install with the context of a cluster administrator";
             report.add(subject, Check::Rights.error(format!("you may not {denied}"), remedy));
         }
@@ -55,8 +56,8 @@ pub async fn check(cluster: &Cluster, installed: &Installation) -> Report {
         let (denied, enforced) = tokio::join!(denied_to_agent(cluster, agent), enforces_policies(cluster));
         let denied = report.input(subject, "the agent's rights", denied).unwrap_or_default();
         // Operators may withhold these on purpose.
-        let (of_secrets, denied): (Vec<String>, Vec<String>) =
-            denied.into_iter().partition(|right| right.ends_with(" secrets"));
+        let (of_secrets, denied): (Vec<Right>, Vec<Right>) =
+            denied.into_iter().partition(|right| right.resource == "secrets");
         if !of_secrets.is_empty() {
             let problem = "the agent may not manage Secrets, so jobs that need tokens can't run";
             report.add(subject, Check::Rights.note(problem, REINSTALL));
@@ -73,7 +74,7 @@ pub async fn check(cluster: &Cluster, installed: &Installation) -> Report {
     report
 }
 
-async fn denied_to_agent(cluster: &Cluster, agent: &Controller) -> anyhow::Result<Vec<String>> {
+async fn denied_to_agent(cluster: &Cluster, agent: &Controller) -> anyhow::Result<Vec<Right>> {
     let pod = &agent.spec.template.spec;
     let home = agent.metadata.namespace.as_str();
     let mut rights = Vec::new();
@@ -98,7 +99,7 @@ async fn denied_to_agent(cluster: &Cluster, agent: &Controller) -> anyhow::Resul
 }
 
 /// Lists the rights that somebody lacks.
-async fn denied(cluster: &Cluster, kind: &str, who: Value, rights: &[Right]) -> anyhow::Result<Vec<String>> {
+async fn denied(cluster: &Cluster, kind: &str, who: Value, rights: &[Right]) -> anyhow::Result<Vec<Right>> {
     let batches = rights.chunks(BATCH).map(|batch| {
         let reviews: Vec<_> = batch.iter().map(|right| right.review(kind, who.clone())).collect();
         let list = json!({"apiVersion": "v1", "kind": "List", "items": reviews}).to_string();
@@ -111,7 +112,13 @@ async fn denied(cluster: &Cluster, kind: &str, who: Value, rights: &[Right]) -> 
         answers.map_err(|error| anyhow::anyhow!("{}", error.to_string().lines().next().unwrap_or_default()))?;
     anyhow::ensure!(answers.lines().count() == rights.len(), "kubectl did not answer every access review");
     let denied = rights.iter().zip(answers.lines()).filter(|(_, allowed)| *allowed != "true");
-    Ok(denied.map(|(right, _)| format!("{} {}", right.verb, right.resource)).collect())
+    Ok(denied.map(|(right, _)| right.clone()).collect())
+}
+
+impl std::fmt::Display for Right {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} {}", self.verb, self.resource)
+    }
 }
 
 impl Right {

@@ -106,14 +106,24 @@ fn with_token(manifest: &Manifest, text: &TokenText) -> Manifest {
     manifest
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("Secret {name} in namespace {namespace}: {error}")]
+pub(crate) struct SecretError {
+    name: String,
+    namespace: String,
+    error: RequestError,
+}
+
 impl TokenStore for TokenSecrets<'_> {
     /// Replaces the Secret of a token. If somebody deleted it, it is created again, since pods need
     /// it.
-    async fn put(&self, index: usize, text: &TokenText) -> Result<(), String> {
+    type Error = SecretError;
+
+    async fn put(&self, index: usize, text: &TokenText) -> Result<(), SecretError> {
         let Some(manifest) = self.manifests.get(index) else { return Ok(()) };
         let name = &manifest.name;
         let namespace = self.namespace;
-        let failed = |error: RequestError| format!("Secret {name} in namespace {namespace}: {error}");
+        let failed = |error| SecretError { name: name.clone(), namespace: namespace.to_owned(), error };
         let new = with_token(manifest, text);
         let mut replacement = new.clone();
         let uid = self.context.lock_secret_uids().get(name).cloned();

@@ -185,6 +185,23 @@ pub enum PoolError {
     },
 }
 
+impl PoolError {
+    /// Returns the field of a specification that breaks a rule, if a single one does.
+    pub fn field(&self) -> Option<String> {
+        match self {
+            Self::NamesNoPool { field, .. } => Some(field.clone()),
+            Self::Cycle { .. }
+            | Self::TooDeep { .. }
+            | Self::ParentTakesWorkloads { .. }
+            | Self::BelowDefault
+            | Self::OwnerCycle { .. } => Some("spec.parent".into()),
+            Self::OverParent { resource, what, .. } => Some(format!("spec.resources[\"{resource}\"].{what}")),
+            Self::ChildrenReserve { resource, .. } => Some(format!("spec.resources[\"{resource}\"].reservation")),
+            _ => None,
+        }
+    }
+}
+
 fn did_you_mean(name: &Option<PoolName>) -> String {
     name.as_ref().map_or_else(String::new, |name| format!(": did you mean {name}?"))
 }

@@ -10,12 +10,14 @@
 //! role has 36.4 MiB resident, 19.0 MiB of them for NVIDIA's libraries (`results/gpu.json`). The
 //! role runs on a single thread besides NVML's: mimalloc and two threads would take 7 MiB more.
 
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use indicatif::{ProgressBar, ProgressStyle};
+use protocol::atomic_file::{self, Durability};
 use serde_json::{Map, Value, json};
 
 use crate::federation::{CLUSTERS, free_ports};
@@ -116,9 +118,8 @@ fn write_state(path: &Path, second: u64) -> Result<()> {
             "processes": [{"pid": 1000 + i, "memory": i << 30}],
         })
     };
-    let part = path.with_extension("part");
-    std::fs::write(&part, json!({ "devices": (0..GPUS).map(gpu).collect::<Vec<_>>() }).to_string())?;
-    std::fs::rename(part, path)?;
+    let devices = json!({ "devices": (0..GPUS).map(gpu).collect::<Vec<_>>() }).to_string();
+    atomic_file::replace_with(path, 0o666, Durability::Unsynced, |file| file.write_all(devices.as_bytes()))?;
     Ok(())
 }
 

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File};
 use std::io;
+use std::io::Write;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -13,6 +14,7 @@ use code_archive::{Chunk, Digest, Index};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, FuturesUnordered};
 use futures_util::{StreamExt, TryStreamExt};
+use protocol::atomic_file::{self, Durability};
 use protocol::code::{CodeAnswer, CodeRequest};
 use protocol::control::LaunchOrder;
 use protocol::errors::FailureClass;
@@ -214,9 +216,10 @@ impl AttemptCode {
             Ok(_) => return Err(CodeError::Unavailable("a coordinator has sent other code".into())),
             Err(error) => return Err(CodeError::Unavailable(error.to_string())),
         };
-        let partial = self.cache.0.folder.join(uuid::Uuid::new_v4().to_string());
-        tokio::fs::write(&partial, content).await?;
-        Ok(tokio::fs::rename(partial, self.path(digest)).await?)
+        let path = self.path(digest);
+        let write =
+            move || atomic_file::replace_with(&path, 0o666, Durability::Unsynced, |file| file.write_all(&content));
+        Ok(tokio::task::spawn_blocking(write).await.map_err(io::Error::from)??)
     }
 }
 

@@ -6,6 +6,8 @@
 //! 3. [`verdict`]: if it has failed, is the program to blame, or an eviction or a node?
 //! 4. [`waits`]: otherwise, what does it wait for? The [`wait_clock`] ends an attempt that has waited for too long.
 //!
+//! `attempt::follow::follower` asks these questions. It also ends an attempt whose node is about to go, or whose pods
+//! the cluster refuses (`observe::refusal`). `attempt::follow::job_progress` counts the failures of independent pods.
 //! What the status of a single pod means is in `objects::failure` and `objects::pod_wait`.
 
 pub(super) mod hook;

@@ -1,5 +1,5 @@
 //! The code of single kinds. A kind is a definition (`protocol::kinds`), which may name a [`Hook`]. Each folder here has
-//! the hooks for one operator, and the rest of the runtime reaches them only through this file.
+//! the hooks for one operator, and the rest of the runtime reaches them only through this file and that trait.
 //!
 //! Most kinds, such as PyTorchJob, have no hook, and only a file in `protocol/types/src/kinds/definitions/`.
 

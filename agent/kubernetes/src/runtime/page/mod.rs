@@ -1,5 +1,5 @@
 //! Connects to the dashboards of attempts, through the API server to the pod that serves them, as
-//! `kubectl port-forward` does.
+//! `kubectl port-forward` does. [`enter`] does the same for commands and other ports.
 
 pub(super) mod enter;
 #[cfg(test)]

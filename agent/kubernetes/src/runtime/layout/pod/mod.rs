@@ -1,4 +1,5 @@
-//! Builds the pod templates of all kinds. [`Layout::build_pod`] has the steps, and each file here has one of them.
+//! Builds the pod templates of all kinds. [`Layout::build_pod`] has the steps, and most files here have one of them.
+//! A [`slot`] describes the template at hand. `layout::steps` adds [`own_containers`] afterwards.
 
 pub(crate) mod affinity;
 pub(crate) mod binding;

@@ -1,6 +1,7 @@
 //! What an attempt waits for if a hook knows the role of each member.
 
 use k8s_openapi::api::core::v1::Pod;
+use protocol::api::reasons::group_wait;
 use protocol::errors::FailureClass;
 use protocol::incident::IncidentKind;
 use serde_json::Map;
@@ -91,7 +92,7 @@ impl ObservedGang<'_> {
         let wait = |subject, PodWait { waiting_for, limit }, is_start_only| Wait {
             subject,
             group: group.to_owned(),
-            waiting_for: format!("{} of {wanted} {group} up, waiting for {waiting_for}", shown.min(wanted)),
+            waiting_for: group_wait(shown.min(wanted) as usize, wanted as usize, group, &waiting_for),
             limit,
             is_start_only,
         };

@@ -1,6 +1,7 @@
 //! What an attempt waits for if only a definition describes its kind. Its operator may replace any pod.
 
 use k8s_openapi::api::core::v1::Pod;
+use protocol::api::reasons::group_wait;
 use protocol::errors::FailureClass;
 
 use super::observation::{Observation, observed_root};
@@ -122,7 +123,7 @@ impl Observed<'_> {
         let wait = |subject, PodWait { waiting_for, limit }| Wait {
             subject,
             group: group.to_owned(),
-            waiting_for: format!("{up} of {wanted} {group} up, waiting for {waiting_for}"),
+            waiting_for: group_wait(up, wanted as usize, group, &waiting_for),
             limit,
             is_start_only: false,
         };

@@ -34,7 +34,7 @@ pub use excluded_nodes::{ExcludedNodes, Exclusion};
 pub use grouped::Grouped;
 pub use outline::Outline;
 pub use scales::{CLAIM_DIVISOR, FRAGMENT_DIVISOR, data_step};
-pub use text::{failure_text, largest_share, members, state_text, wait_text};
+pub use text::{failure_text, group_wait, largest_share, members, state_text, wait_text};
 
 /// Why a workload was placed where it is. It is stored with the attempt.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, Record)]

@@ -439,13 +439,17 @@ pub fn state_text(state: &AttemptState) -> String {
     }
 }
 
-/// Describes the wait of a starting attempt. Agents report either a noun, or a count of members with a whole phrase.
+/// Joins the two parts of a [`group_wait`]. Agents of all releases send both in one field.
+const GROUP_WAITS_FOR: &str = " up, waiting for ";
+
+/// Describes how many members of a group are up, and what the others wait for.
+pub fn group_wait(up: usize, wanted: usize, group: &str, waiting_for: &str) -> String {
+    format!("{up} of {wanted} {group}{GROUP_WAITS_FOR}{waiting_for}")
+}
+
+/// Describes the wait of a starting attempt. Agents report either a noun, or a [`group_wait`].
 pub fn wait_text(waiting_for: &str) -> String {
-    if waiting_for.contains(" up, waiting for ") {
-        waiting_for.to_owned()
-    } else {
-        format!("waiting for {waiting_for}")
-    }
+    if waiting_for.contains(GROUP_WAITS_FOR) { waiting_for.to_owned() } else { format!("waiting for {waiting_for}") }
 }
 
 /// Describes a failed attempt in one line that begins with the cause. `None` for other states.

@@ -1,6 +1,7 @@
 //! The waits of a Job whose controller replaces its pods. Failed pods and the back-off after them are normal there.
 
 use k8s_openapi::api::core::v1::Pod;
+use protocol::api::reasons::group_wait;
 use protocol::errors::FailureClass;
 use protocol::incident::IncidentKind;
 
@@ -63,7 +64,7 @@ pub(crate) fn find_waits(
         is_start_only: up > 0 && matches!(subject, Subject::MissingPods(_)),
         subject,
         group: group.clone(),
-        waiting_for: format!("{up} of {wanted} {group} up, waiting for {waiting_for}"),
+        waiting_for: group_wait(up, wanted, group.as_str(), &waiting_for),
         limit,
     };
     waits.into_iter().map(wait).collect()

@@ -81,7 +81,9 @@ pub struct Args {
 /// Runs the command.
 pub async fn run(mut args: Args, global: &Global, out: &Out) -> anyhow::Result<()> {
     let mut workloads = match (args.file.is_empty(), args.inline.command.is_empty()) {
-        (false, _) => manifest::read(&args.file, global).await?,
+        (false, _) => manifest::read(&args.file, global).await.inspect_err(|_| {
+            args.file.iter().filter_map(|file| slurm::hint_for_file(file.as_ref())).for_each(|hint| out.warn(&hint));
+        })?,
         (true, false) => vec![args.inline.new_workload(global)?],
         (true, true) if args.overrides.basics.name.is_some() => {
             return Err(

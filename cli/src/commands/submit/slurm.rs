@@ -17,12 +17,27 @@ pub fn warning(spec: &WorkloadSpec) -> Option<String> {
     // A script may also be one word of a shell's command.
     let mut words = command.iter().flat_map(|word| std::iter::once(word.as_str()).chain(word.split_whitespace()));
     words.find_map(|word| {
-        let path = Some(folder.join(word)).filter(|path| path.is_file())?;
-        let mut script = vec![];
-        std::fs::File::open(path).ok()?.take(READ_BYTES).read_to_end(&mut script).ok()?;
-        let advice = advice(&String::from_utf8_lossy(&script))?.replace(char::is_control, " ");
+        let advice = advice_for_file(&folder.join(word))?;
         Some(format!("the #SBATCH lines of {word} have no effect: {advice} (see docs/tasks/slurm.md)"))
     })
+}
+
+/// Says how to submit a script with `#SBATCH` lines that was given as a manifest.
+pub fn hint_for_file(path: &Path) -> Option<String> {
+    let advice = advice_for_file(path)?;
+    let script = path.display();
+    Some(format!(
+        "{script} is a Slurm script: write `--code . -- bash {script}` instead of -f; {advice} (see docs/tasks/slurm.md)"
+    ))
+}
+
+fn advice_for_file(path: &Path) -> Option<String> {
+    if !path.is_file() {
+        return None;
+    }
+    let mut script = vec![];
+    std::fs::File::open(path).ok()?.take(READ_BYTES).read_to_end(&mut script).ok()?;
+    Some(advice(&String::from_utf8_lossy(&script))?.replace(char::is_control, " "))
 }
 
 fn advice(script: &str) -> Option<String> {

@@ -72,6 +72,7 @@ same "$(submit --dry-run --env MAX_TOKEN=5 --env 'PAD_TOKEN=<pad>' -- true 2>&1 
 has "$(submit --dry-run --array 0-1 -- echo '$TIDEWATER_ARRAY_INDEX' 2>&1)" 'write $(TIDEWATER_ARRAY_INDEX)'
 printf '#!/bin/bash\n#SBATCH --gres=gpu:4\n#SBATCH --array=0-3\n' >job.sbatch
 has "$(submit --dry-run -- bash job.sbatch 2>&1)" 'submit it with --gpus 4 --array 0-3'
+has "$(submit -f job.sbatch 2>&1)" 'job.sbatch is a Slurm script'
 fails 3 'only pods have events' tidewater logs mixed --events
 
 has "$(submit --name huge --gpus 16 -- true 2>&1)" 'has 8: try --count 2 --gpus 8'

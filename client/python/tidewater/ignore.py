@@ -87,6 +87,8 @@ class Listing:
 
     def __init__(self, root: Path) -> None:
         self.tracked = tracked(root)
+        # A clone that is no submodule has its own list.
+        self._tracked_by_clones: set[Path] = set()
         # The environments and caches whose untracked files are left out.
         self.skipped: list[Path] = []
         self._top_rules = _rules(root / ".tidewaterignore", root)
@@ -109,8 +111,10 @@ class Listing:
             if is_directory and not must_be_tracked and self._skips(entry):
                 self.skipped.append(path)
                 must_be_tracked = True
-            if must_be_tracked and path not in self.tracked:
+            if must_be_tracked and path not in self.tracked and path not in self._tracked_by_clones:
                 continue
+            if is_directory and path not in self.tracked and (path / ".git").exists():
+                self._tracked_by_clones |= tracked(path)
             if is_directory or entry.is_symlink() or entry.is_file():
                 yield entry
             if is_directory:

@@ -1,6 +1,6 @@
 //! Lists the files of a directory that are uploaded.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Metadata;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -76,15 +76,24 @@ pub(super) fn walk(root: &Path) -> Result<Listing, PackError> {
     listing.skipped.sort();
 
     // Then come the tracked files, to which only `.tidewaterignore` applies.
-    match is_in_repository.then(|| git::tracked(root)) {
-        Some(Ok(tracked)) if !tracked.is_empty() => {
-            let has_untracked = entries.iter().any(|(path, metadata)| !metadata.is_dir() && !tracked.contains(path));
-            listing.commit = git::commit(root, has_untracked);
-            builder.git_ignore(false).git_exclude(false);
-            entries.extend(collect(root, builder, move |_, path| tracked.contains(path))?);
-        }
-        Some(Err(error)) => listing.git_error = Some(error),
-        _ => {}
+    let mut tracked_in =
+        |folder: &Path| git::tracked(folder).map_err(|error| listing.git_error = Some(error)).unwrap_or_default();
+    let own = if is_in_repository { tracked_in(root) } else { BTreeSet::new() };
+    // A clone that is no submodule has its own list.
+    let folders = entries.iter().filter(|(path, metadata)| metadata.is_dir() && !own.contains(*path));
+    let mut tracked = BTreeSet::new();
+    for clone in folders.map(|(path, _)| path).filter(|path| root.join(path).join(".git").exists()) {
+        tracked.extend(clone.ancestors().map(Path::to_owned));
+        tracked.extend(tracked_in(&root.join(clone)).iter().map(|path| clone.join(path)));
+    }
+    if !own.is_empty() {
+        let has_untracked = entries.iter().any(|(path, metadata)| !metadata.is_dir() && !own.contains(path));
+        listing.commit = git::commit(root, has_untracked);
+    }
+    tracked.extend(own);
+    if !tracked.is_empty() {
+        builder.git_ignore(false).git_exclude(false);
+        entries.extend(collect(root, builder, move |_, path| tracked.contains(path))?);
     }
     listing.entries = entries.into_iter().map(|(path, metadata)| Found { path, metadata }).collect();
     Ok(listing)

@@ -34,7 +34,10 @@ git init --quiet --separate-git-dir ../module.git module
 echo secret >../module.git/info/exclude && touch module/{public,secret}
 compare module . ' with uncommitted changes'
 same "$(submit --dry-run --code module -- true 2>&1 | sed -n 's/^  //p')" public
-submit --code . --wait -- cat link src/data/loader.py
+git init --quiet vendor/clone && mkdir vendor/clone/data && echo data >vendor/clone/.gitignore
+touch vendor/clone/data/{model.py,dump.bin} && git -C vendor/clone add --force data/model.py
+compare clone . ' with uncommitted changes'
+submit --code . --wait -- cat link src/data/loader.py vendor/clone/data/model.py
 "#;
 
 /// Both upload tracked files, skip environments, and get the same digest and commit.

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use protocol::log_position::{Piece, Position, Positions};
 
 /// The most members whose lines are counted. The tail has all lines of further ones.
-const MAX_MEMBERS: usize = 100_000;
+const MAX_MEMBERS: usize = protocol::workload::MAX_MEMBERS as usize;
 
 pub(super) struct Tail {
     lines: u64,

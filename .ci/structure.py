@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 # The product files whose code or messages name Ray or Spark, although their paths don't. Only ever lower it.
-MAX_FILES_WITH_KINDS = 61
+MAX_FILES_WITH_KINDS = 50
 KIND_NAME = re.compile(r"(?<![a-zA-Z])(ray|spark|kuberay)(?![a-z])|(Ray|Spark)(?![a-z])|(?<![A-Z])(RAY|SPARK)(?![A-Z])")
 TEST_PATH = re.compile(r"(^|/)(tests|bench|examples)/|tests\.rs$")
 RUNTIME = Path("agent/kubernetes/src/runtime")

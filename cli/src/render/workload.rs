@@ -3,7 +3,6 @@
 use protocol::api::{AttemptStatus, TasksStatus, WorkloadObject, WorkloadStatus};
 use protocol::failure;
 use protocol::resources::{Cpu, Gpus, Memory};
-use protocol::workload::RAY_WITH_TOKENS;
 use std::time::SystemTime;
 
 use super::table::{Table, Tone, Widths, cell, known, phase};
@@ -156,11 +155,7 @@ pub fn page(workload: &WorkloadObject, out: &Out) -> String {
     for (name, values) in workload.provenance() {
         field(name, values.join("\n").replace('\n', &format!("\n{:13}", "")));
     }
-    if let Some((major, minor)) = workload.spec.ray_version().filter(|version| *version < RAY_WITH_TOKENS) {
-        let (_, needed) = RAY_WITH_TOKENS;
-        let why = format!(
-            "Ray {major}.{minor} can't require a token: in Kubernetes, only a NetworkPolicy keeps other pods out (use Ray 2.{needed} or later)"
-        );
+    if let Some(why) = workload.spec.protection_warning() {
         field("Protection", why);
     }
     text.push_str(&section(out, "Gang", &gang(workload)));

@@ -145,7 +145,7 @@ pub async fn create(
         ApiError::AlreadyExists(_) => call.kind.exists(name),
         other => in_own_fields(call, projection, name, other),
     })?;
-    if let Some(driver) = shown.as_ref().ok().filter(|copy| copy.workload.spec.awaited_spark_properties().is_some()) {
+    if let Some(driver) = shown.as_ref().ok().filter(|copy| copy.workload.spec.awaits_parts()) {
         // Its ConfigMap and Service may have come first.
         Box::pin(spark_submit::complete(call, driver.workload.uid)).await?;
     }

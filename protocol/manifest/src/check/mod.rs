@@ -139,7 +139,7 @@ pub fn companion_problems(object: &Value) -> Vec<SpecError> {
 }
 
 /// Returns the unknown fields in the templates of a SparkApplication, which its operator drops without a word.
-pub(crate) fn unknown_in_spark_templates(manifest: &Value) -> Vec<String> {
+pub(crate) fn silently_dropped_fields(manifest: &Value) -> Vec<String> {
     let mut errors = Errors::default();
     if manifest["kind"] == "SparkApplication" && is_checked(manifest) {
         check_templates(manifest, "", true, &mut errors);

@@ -4,6 +4,8 @@ use super::metadata::{MANAGED_BY, METADATA, STATUS, SUSPEND, TYPE};
 use super::pod::{OWN_GANG, TEMPLATE};
 use super::{Row, Table, changed, honoured, is_set, kept, nested, shared};
 
+pub(super) const FIXED_NAMES: &[&str] = &["/spec/template/spec/subdomain"];
+
 pub(super) const JOB: Table = Table { title: "Job", rows: &[TYPE, METADATA, nested("spec", SPEC), STATUS] };
 
 const SPEC: &[Row] = &[

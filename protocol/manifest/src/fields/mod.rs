@@ -18,6 +18,9 @@ pub use warnings::warnings;
 /// The table of each kind, which has the kind as its title.
 pub const KINDS: [&Table; 3] = [&job::JOB, &ray::RAY_JOB, &spark::APPLICATION];
 
+/// The fields of each kind that name a single object or host.
+const FIXED_NAMES: [&[&str]; 3] = [job::FIXED_NAMES, spark::FIXED_NAMES, ray::FIXED_NAMES];
+
 /// The fields of a kind, or of a part that occurs in several places.
 #[derive(Debug)]
 pub struct Table {

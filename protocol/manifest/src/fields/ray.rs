@@ -4,6 +4,8 @@ use super::metadata::{LOST_HEAD, MANAGED_BY, METADATA, STATUS, SUSPEND, TYPE};
 use super::pod::TEMPLATE;
 use super::{Row, Table, changed, checked, extended, honoured, is_set, kept, nested, shared};
 
+pub(super) const FIXED_NAMES: &[&str] = &["/spec/rayClusterSpec/headGroupSpec/headService/metadata/name"];
+
 const NO_AUTOSCALER: &str = "Tidewater resizes the groups instead of Ray's autoscaler: leave it out, and set minReplicas and \
              maxReplicas";
 

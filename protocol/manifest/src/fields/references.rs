@@ -6,17 +6,11 @@ use serde_json::Value;
 
 use crate::others::JOB_NAME;
 
-/// The fields that name a single object or host.
-const FIXED_NAMES: [&str; 5] = [
-    "/spec/template/spec/subdomain",
-    "/spec/driver/podName",
-    "/spec/sparkConf/spark.kubernetes.driver.pod.name",
-    "/spec/sparkConf/spark.kubernetes.executor.podNamePrefix",
-    "/spec/rayClusterSpec/headGroupSpec/headService/metadata/name",
-];
-
 pub(super) fn warnings(spec: &WorkloadSpec, name: &WorkloadName, object: &Value) -> Vec<SpecError> {
-    let of_tasks = FIXED_NAMES.iter().filter(|pointer| spec.array.is_some() && object.pointer(pointer).is_some());
+    let of_tasks = super::FIXED_NAMES
+        .into_iter()
+        .flatten()
+        .filter(|pointer| spec.array.is_some() && object.pointer(pointer).is_some());
     let of_tasks = of_tasks.map(|pointer| SpecError {
         field: field_path("", pointer),
         problem: "the objects and hosts of each task are named after that task: don't rely on a fixed name".into(),

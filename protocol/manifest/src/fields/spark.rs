@@ -4,6 +4,12 @@ use super::metadata::{LABELS, METADATA, OTHER_QUEUE, PRIORITY_CLASS, STATUS, SUS
 use super::pod::{AFFINITY, GRACE_PERIOD, TEMPLATE};
 use super::{Row, Table, changed, checked, honoured, is_set, kept, nested, shared};
 
+pub(super) const FIXED_NAMES: &[&str] = &[
+    "/spec/driver/podName",
+    "/spec/sparkConf/spark.kubernetes.driver.pod.name",
+    "/spec/sparkConf/spark.kubernetes.executor.podNamePrefix",
+];
+
 const ONE_EXECUTOR: &str = "0 becomes 1, because one executor starts with the driver and stays: write 1 or more";
 const MAX_EXECUTORS: &str = "the limit of the elastic workload; a missing one gets a warning";
 const SERVICE: Row = kept(

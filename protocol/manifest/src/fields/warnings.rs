@@ -35,7 +35,7 @@ pub fn warnings(spec: &WorkloadSpec, name: &WorkloadName, has_policy: bool) -> V
     };
     walk.visit(&object, "", table.rows);
     let mut found = walk.found;
-    for field in check::unknown_in_spark_templates(&object).into_iter().take(MAX_FIELDS) {
+    for field in check::silently_dropped_fields(&object).into_iter().take(MAX_FIELDS) {
         if found.iter().all(|warning| warning.field != field) {
             found.push(SpecError { field, problem: format!("{UNKNOWN}: {CHECK_SPELLING}") });
         }

@@ -97,12 +97,11 @@ impl KindSpec {
         }
     }
 
-    /// Returns the fields of which any suspends an object. Since KubeRay 1.7 a RayService has its own beside that of its
-    /// cluster, which stored definitions don't name.
+    /// Returns the fields of which any suspends an object.
     pub fn suspend_fields(&self) -> impl Iterator<Item = &str> {
         let named = self.suspend.as_ref().map(Pointer::as_str);
-        let has_second = self.hook == Some(super::Hook::RayCluster) && named == Some("/spec/rayClusterConfig/suspend");
-        named.into_iter().chain(has_second.then_some("/spec/suspend"))
+        let second = self.hook.zip(named).and_then(|(hook, named)| hook.second_suspend_field(named));
+        named.into_iter().chain(second)
     }
 
     /// Fills in the defaults, as an API server does before it shows an object.

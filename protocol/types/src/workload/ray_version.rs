@@ -6,6 +6,15 @@ use super::WorkloadSpec;
 pub const RAY_WITH_TOKENS: (u32, u32) = (2, 52);
 
 impl WorkloadSpec {
+    /// Returns a warning if other pods could use the workload's cluster without a token.
+    pub fn protection_warning(&self) -> Option<String> {
+        let (major, minor) = self.ray_version().filter(|version| *version < RAY_WITH_TOKENS)?;
+        let (_, needed) = RAY_WITH_TOKENS;
+        Some(format!(
+            "Ray {major}.{minor} can't require a token: in Kubernetes, only a NetworkPolicy keeps other pods out (use Ray 2.{needed} or later)"
+        ))
+    }
+
     /// Returns the version of Ray in the workload's image: what its manifest says, or else the image's
     /// tag. `None` if neither tells, or if it is not Ray.
     pub fn ray_version(&self) -> Option<(u32, u32)> {

@@ -16,13 +16,13 @@ pub fn is_bare_pod(workload: &Workload) -> bool {
     let spec = &workload.spec;
     let is_single = workload.task.is_none() && workload.runs.is_none() && spec.array.is_none();
     let is_application = workload.metadata.as_ref().is_some_and(|client| client.written_kind == "SparkApplication");
-    is_single && (spec.defined_kind().is_some_and(KindSpec::is_pod) || (spec.is_from_spark_submit() && !is_application))
+    is_single && (spec.defined_kind().is_some_and(KindSpec::is_pod) || (spec.comes_in_parts() && !is_application))
 }
 
 pub(super) fn object(copy: &WorkloadCopy) -> Option<Value> {
     let workload = &copy.workload;
     let kind = built_in_kind("Pod")?;
-    let mut pod = match workload.spec.manifest.as_ref().filter(|_| workload.spec.is_from_spark_submit()) {
+    let mut pod = match workload.spec.manifest.as_ref().filter(|_| workload.spec.comes_in_parts()) {
         Some(application) => {
             let spec = || shown(application.object()).pointer("/spec/driver/template/spec").cloned();
             let status = defined::status(kind, copy, &copy.status().message);

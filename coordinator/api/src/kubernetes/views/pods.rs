@@ -58,7 +58,7 @@ pub(super) fn objects(copy: &WorkloadCopy, name: Option<&str>) -> Vec<Value> {
     }
     let own = name.is_none_or(|name| name == workload.key.name.as_str()).then(|| bare_pod::object(copy)).flatten();
     // As in Kubernetes, a driver has no executors until it is placed.
-    let has_executors = workload.spec.is_from_spark_submit() && workload.live_attempt().is_some();
+    let has_executors = workload.spec.comes_in_parts() && workload.live_attempt().is_some();
     own.into_iter().chain(has_executors.then(|| of_members(copy, name, 1)).into_iter().flatten()).collect()
 }
 

@@ -79,7 +79,7 @@ fn check_workload(workload: &Workload, binding: &Binding, now: UnixMs) -> Result
     if workload.is_over_budget {
         return Err("its budget is used up".into());
     }
-    if workload.spec.awaited_spark_properties().is_some() {
+    if workload.spec.awaits_parts() {
         return Err("its executors are not known yet".into());
     }
     if let Some((_, limit)) = workload.times_out_at().filter(|(at, _)| *at <= now) {

@@ -51,7 +51,7 @@ struct Consequences {
     is_parent: bool,
     has_new_task_spec: bool,
     has_ended_job_attempt: bool,
-    is_from_spark_submit: bool,
+    comes_in_parts: bool,
 }
 
 impl Consequences {
@@ -78,7 +78,7 @@ impl Consequences {
             is_parent: workload.tasks.is_some(),
             has_new_task_spec,
             has_ended_job_attempt: workload.job.is_some() && attempt.is_some() && attempt != live_number(workload),
-            is_from_spark_submit: workload.spec.is_from_spark_submit(),
+            comes_in_parts: workload.spec.comes_in_parts(),
         }
     }
 }
@@ -147,7 +147,7 @@ impl<'a> CommandContext<'a> {
             self.note_outcome(key, uid, consequences.ended);
             self.note_dependency_change(key);
             // `spark-submit` leaves its objects behind, and they would fill the namespace.
-            if consequences.is_from_spark_submit {
+            if consequences.comes_in_parts {
                 self.delete_owned_objects(key, uid);
             }
         }

@@ -167,7 +167,7 @@ impl CommandContext<'_> {
 }
 
 fn is_waiting_driver(workload: &Workload) -> bool {
-    workload.is_in_queue() && workload.is_new() && workload.spec.awaited_spark_properties().is_some()
+    workload.is_in_queue() && workload.is_new() && workload.spec.awaits_parts()
 }
 
 impl State {

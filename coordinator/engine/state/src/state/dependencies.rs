@@ -170,10 +170,6 @@ impl Workload {
     /// Returns true if it can't start however much capacity is free: it is on hold, it waits for dependencies or for
     /// `spark-submit`, or it comes from a backup and may have run since.
     pub fn is_dependent(&self) -> bool {
-        self.spec.hold
-            || self.is_over_budget
-            || self.in_doubt
-            || !self.awaits.is_empty()
-            || self.spec.awaited_spark_properties().is_some()
+        self.spec.hold || self.is_over_budget || self.in_doubt || !self.awaits.is_empty() || self.spec.awaits_parts()
     }
 }

@@ -18,8 +18,7 @@ pub const CHANGED_OBJECT_MS: u64 = 2_000;
 impl Workload {
     /// Returns true if it is queued only because objects may still arrive.
     pub fn awaits_objects(&self, now: UnixMs) -> bool {
-        self.is_in_queue()
-            && (self.spec.awaited_spark_properties().is_some() || (self.is_new() && self.not_before > Some(now)))
+        self.is_in_queue() && (self.spec.awaits_parts() || (self.is_new() && self.not_before > Some(now)))
     }
 
     /// Returns true if it can't have a backoff, because nothing of it has run.
@@ -29,8 +28,8 @@ impl Workload {
 
     /// Says what it waits for while [`Self::awaits_objects`].
     pub fn describe_awaited_objects(&self) -> String {
-        if let Some(name) = self.spec.awaited_spark_properties() {
-            return format!("it waits for spark-submit to send ConfigMap {name} and the driver's Service");
+        if let Some(description) = self.spec.describe_awaited_parts() {
+            return description;
         }
         let names = self.spec.references().map(|Reference { kind, name }| format!("{kind:?} {name}"));
         let names = Some(names.take(3).collect::<Vec<_>>().join(", ")).filter(|names| !names.is_empty());
@@ -50,7 +49,7 @@ impl State {
         let spec = &workload.spec;
         let name = workload.task.as_ref().map_or(&workload.key.name, |task| &task.parent);
         // `spark-submit` sends the only Service of its driver, and a namespace may have thousands of these.
-        let searches = spec.needs_operator() && spec.awaited_spark_properties().is_none() && !self.objects.is_empty();
+        let searches = spec.needs_operator() && !spec.awaits_parts() && !self.objects.is_empty();
         let all = searches.then(|| self.objects.all(CompanionKind::Service, Some(&workload.key.namespace)));
         all.into_iter().flatten().map(|(_, service)| service).filter(move |service| {
             let is_same =

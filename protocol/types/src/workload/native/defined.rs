@@ -197,13 +197,10 @@ impl WorkloadSpec {
     /// Says why a guard can't start every container.
     fn obstacle_to_failover(&self, kind: &KindSpec) -> Option<String> {
         let object = self.pod_source()?;
-        if kind.hook == Some(Hook::RayCluster) {
-            return Some(format!("KubeRay chooses the commands of a {}, so it can't fail over: write wait", kind.kind));
-        }
-        if kind.hook == Some(Hook::TrainJob)
-            && self.manifest.as_ref()?.object()["spec"]["trainer"]["command"][0] == "tune"
+        if let Some(hook) = kind.hook
+            && let Some(why) = hook.obstacle_to_failover(&kind.kind, self.manifest.as_ref()?)
         {
-            return Some("Kubeflow Trainer completes TorchTune's command, so it can't fail over: write wait".into());
+            return Some(format!("{why}, so it can't fail over: write wait"));
         }
         kind.of_pods().groups_of(&object).ok()?.into_iter().find_map(|group| {
             let pod = &object.pointer(&group.template)?["spec"];

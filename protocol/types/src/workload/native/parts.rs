@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use crate::kinds::{KindSpec, container_lists, kind_of, unescape};
+use crate::workload::Framework;
 
 /// Returns the JSON pointers of a manifest's pod templates.
 pub fn pod_templates(object: &Value) -> Vec<String> {
@@ -31,6 +32,10 @@ pub fn field_path(object: &str, pointer: &str) -> String {
     })
 }
 
+fn names_config_map(field: &str) -> bool {
+    Framework::ALL.iter().any(|framework| framework.read_hook().config_map_fields().contains(&field))
+}
+
 /// Calls `visit` with the name in each reference to a ConfigMap.
 pub fn visit_config_maps(value: &mut Value, visit: &mut impl FnMut(&mut String)) {
     match value {
@@ -42,11 +47,7 @@ pub fn visit_config_maps(value: &mut Value, visit: &mut impl FnMut(&mut String))
                         source.get_mut("name").into_iter().collect()
                     }
                     ("configMaps", Value::Array(all)) => all.iter_mut().filter_map(|one| one.get_mut("name")).collect(),
-                    ("sparkConfigMap" | "hadoopConfigMap", name) => vec![name],
-                    (
-                        "spark.kubernetes.hadoop.configMapName" | "spark.kubernetes.executor.hadoopConfigMapName",
-                        name,
-                    ) => vec![name],
+                    (field, name) if names_config_map(field) => vec![name],
                     (_, other) => {
                         visit_config_maps(other, visit);
                         continue;

@@ -10,11 +10,11 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::NativeGang;
 use super::field::{Findings, ManifestField};
 use super::labels::Labels;
 use super::policy::RunPolicy;
 use super::reading::Reading;
+use super::{NativeGang, NativeManifest};
 use crate::ids::GroupName;
 use crate::kinds::Hook;
 use crate::kubernetes::LabelSet;
@@ -47,6 +47,11 @@ pub(super) trait ReadHook {
 
     /// Returns the controller's labels whose values differ within a group, or are chosen in the cluster.
     fn unpredictable_labels(&self) -> &'static [&'static str];
+
+    /// Returns the framework's own fields whose value is the name of a ConfigMap.
+    fn config_map_fields(&self) -> &'static [&'static str] {
+        &[]
+    }
 }
 
 /// Reads the section of a workload that has no manifest.
@@ -108,7 +113,42 @@ impl Framework {
     }
 }
 
+impl Hook {
+    /// Says why the controller leaves a guard no way to start the containers of a manifest.
+    pub(super) fn obstacle_to_failover(self, kind: &str, manifest: &NativeManifest) -> Option<String> {
+        match self {
+            Hook::RayCluster => Some(format!("KubeRay chooses the commands of a {kind}")),
+            Hook::TrainJob if manifest.object()["spec"]["trainer"]["command"][0] == "tune" => {
+                Some("Kubeflow Trainer completes TorchTune's command".into())
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns a field that suspends an object like the one that its definition names. Since KubeRay 1.7 a RayService
+    /// has its own beside that of its cluster, which stored definitions don't name.
+    pub(crate) fn second_suspend_field(self, named: &str) -> Option<&'static str> {
+        (self == Hook::RayCluster && named == "/spec/rayClusterConfig/suspend").then_some("/spec/suspend")
+    }
+}
+
 impl WorkloadSpec {
+    /// Returns true if its client sends it in parts: first a driver's Pod, and then the objects that describe the rest.
+    pub fn comes_in_parts(&self) -> bool {
+        self.is_from_spark_submit()
+    }
+
+    /// Returns true if its gang is unknown until such a part arrives.
+    pub fn awaits_parts(&self) -> bool {
+        self.awaited_spark_properties().is_some()
+    }
+
+    /// Says who has to send which parts.
+    pub fn describe_awaited_parts(&self) -> Option<String> {
+        let name = self.awaited_spark_properties()?;
+        Some(format!("it waits for spark-submit to send ConfigMap {name} and the driver's Service"))
+    }
+
     /// Returns the hook for its section, or `None` if it has only a manifest.
     pub(in crate::workload) fn section_hook(&self) -> Option<&'static dyn SectionHook> {
         match self {

@@ -47,6 +47,15 @@ impl ReadHook for SparkHook {
         RunPolicy { backoff_limit, retry_interval: backoff_limit.and(interval), needs_support, ..RunPolicy::default() }
     }
 
+    fn config_map_fields(&self) -> &'static [&'static str] {
+        &[
+            "sparkConfigMap",
+            "hadoopConfigMap",
+            "spark.kubernetes.hadoop.configMapName",
+            "spark.kubernetes.executor.hadoopConfigMapName",
+        ]
+    }
+
     fn has_default_requests(&self) -> bool {
         true
     }

@@ -5,7 +5,7 @@ use manifest::{Budget, Context, Entry, Problem, Source, json_repeats_key};
 use protocol::api::{API_VERSION, WorkloadObject};
 use protocol::ids::Namespace;
 use protocol::kinds::Catalog;
-use protocol::workload::SpecError;
+use protocol::workload::{SpecError, is_native};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -142,7 +142,9 @@ fn repeats_json_key(body: &RequestBody) -> bool {
 /// Returns true if a body that can't be parsed is broken JSON. Others are files, which clients send without their type.
 fn is_meant_as_json(body: &RequestBody) -> bool {
     let Some(text) = body.text().filter(|_| body.yaml().is_none()) else { return false };
-    text.contains(API_VERSION) && !text.contains("\n---") && !manifest::has_invisible(text)
+    let mut words = text.split(|letter: char| !letter.is_ascii_alphanumeric());
+    let is_manifest = !text.contains(API_VERSION) && words.any(is_native);
+    !is_manifest && !text.contains("\n---") && !manifest::has_invisible(text)
 }
 
 fn read_as_file(body: &[u8], context: Context<'_>) -> Result<Submitted, ApiError> {
